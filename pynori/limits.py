@@ -688,6 +688,7 @@ KV_PAGE_KEYS_MAX: Final = 10_000
 KV_PAGE_SIZE_BYTES: Final = 3 * MIB  # stays below the 4 MB that gRPC clients accept by default
 KV_NAMESPACE_SIZE_MAX: Final = 64  # characters of the name of a namespace
 KV_TRANSACTION_ITEMS_MAX: Final = 1_000  # the conditions of a transaction, and also its puts, deletes and prefixes
+KV_LOCK_VALUE_SIZE_BYTES_MAX: Final = 1_024  # an entry that deletes many locks also writes the values of their waiters
 KV_DELETIONS_MAX: Final = 10_000  # keys of a prefix or a lease that one entry deletes,
 KV_DELETIONS_SIZE_BYTES_MAX: Final = 64 * MIB  # and the size of their values
 KV_EXPIRATIONS_MAX: Final = 1_024  # keys that one entry deletes

@@ -57,7 +57,7 @@ def _lines(alert: dict[str, Any]) -> list[str]:
     times = f", {alert['Count']:,} times" if alert["Count"] > 1 else ""
     ended = f", {alert['State']} {utc(alert['EndedAt'])}" if alert["EndedAt"] else ""
     return [
-        f"{alert['Severity'].upper()} {alert['Id']}: {with_names(alert['Text'])}",
+        f"{alert['Severity'].upper()} {alert['Id']}: {alert['Text']}",
         f"    on {where(alert)}, since {utc(alert['Since'])}{times}{ended}",
         f"    {alert['Advice']}",
     ]

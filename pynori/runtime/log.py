@@ -22,6 +22,7 @@ from typing import Any, TextIO
 import msgspec
 
 from pynori import limits
+from pynori.runtime import node_names
 from pynori.runtime.ring import Ring
 
 FILE_NAME = "pynori.log"
@@ -82,7 +83,7 @@ def configure(level: str, form: str, node: str, directory: Path | None = None, s
 
 
 def name_nodes(apply_names: Callable[[str], str]) -> None:
-    """Pass each later message through a function that names its nodes. Any thread may call that function."""
+    """Pass later messages about the cluster through a function that names its nodes. Any thread may call it."""
     global _name_nodes
     _name_nodes = apply_names
 
@@ -125,7 +126,9 @@ def error(source: str, message: str, **fields: Any) -> None:
 def _write(level_name: str, source: str, message: str, fields: dict[str, Any]) -> None:
     number = LEVELS[level_name]
     if _logger.isEnabledFor(number):
-        message = _name_nodes(message[: limits.LOG_MESSAGE_SIZE_MAX])
+        message = message[: limits.LOG_MESSAGE_SIZE_MAX]
+        if source in node_names.LOG_SOURCES:
+            message = _name_nodes(message)
         _logger.log(number, "%s", message, extra={"source": source, "fields": fields})
 
 

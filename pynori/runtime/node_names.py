@@ -3,6 +3,7 @@
 A node's name is its NodeId, or else its tag. The program, its files and its JSON fields use tags, and so do messages
 when they are written. `apply` puts the names in where a message leaves the server: in the log, in problems and in
 errors. A message must therefore say "node B", "nodes A, B" or "A and B reach it", and put text from users in quotes.
+Messages about documents, keys, queries, indexes and scripts can repeat such text in any form, so they are left alone.
 
 A NodeId that can be mistaken for the tag of another node is not used as a name. So a name never looks like the tag of
 another node, and `apply` may see a message twice.
@@ -12,14 +13,24 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from dataclasses import replace
+
+from pynori.runtime.problems import Problem
 
 BY_TAG = "tag:"  # a prefix which says that a tag follows
 BY_ID = "id:"  # a prefix which says that a NodeId follows
 
+# Where names are put in: the sources of log lines, the beginnings of routes, and all problems but of these kinds.
+LOG_SOURCES = frozenset(
+    ("backup", "cluster", "databases", "gossip", "raft", "replication", "serve", "shards", "snapshots", "supervisor")
+)
+ROUTE_PREFIXES = ("/admin/", "/cluster/topology", "/cluster/node")
+PROBLEMS_WITH_USERS_TEXT = ("cdc", "conflicts", "etl", "huge-", "index", "merge", "slow-queries", "subscription")
+
 _TAG = r"[A-Z]+(?![\w-]|[.:/]\w)"
-_QUOTED = r"(?<!\w)'[^']*'"
+_QUOTED = r"""(?<!\w)b?(?:'[^']*'|"[^"]*")"""
 _BEFORE_TAGS = r"(?<![\w-])(?:[Nn]odes?|link(?:ed)? to|cluster undrain|database (?:add|remove)-node \S+) "
-_TAGS = rf"{_TAG}(?:(?:, | and ){_TAG})*"
+_TAGS = rf"{_TAG}(?:(?:, | and ){_TAG}){{0,63}}"  # the bound keeps a search linear
 _WITNESSES = rf"(?<![\w-]){_TAGS}(?= (?:reaches|reach|cannot reach|could not reach) it)"
 _MENTION = re.compile(rf"{_QUOTED}|(?P<before>{_BEFORE_TAGS})(?P<tags>{_TAGS})|(?P<witnesses>{_WITNESSES})")
 
@@ -57,6 +68,11 @@ class NodeNames:
     def apply(self, message: str) -> str:
         """Return a message with names in place of the tags of the nodes that it mentions."""
         return _MENTION.sub(self._rename, message) if self._names else message
+
+    def apply_to_problem(self, problem: Problem) -> Problem:
+        if problem.kind.startswith(PROBLEMS_WITH_USERS_TEXT):
+            return problem
+        return replace(problem, text=self.apply(problem.text), advice=self.apply(problem.advice))
 
     def _rename(self, mention: re.Match[str]) -> str:
         tags = mention["tags"] or mention["witnesses"]

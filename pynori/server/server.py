@@ -202,11 +202,7 @@ class Server:
     def problems(self) -> list[Problem]:
         """What all services report now, each with the time since which it is known."""
         names = self.state.naming.names
-        found = [
-            replace(problem, text=names.apply(problem.text), advice=names.apply(problem.advice))
-            for service in self.services
-            for problem in service.problems()
-        ]
+        found = [names.apply_to_problem(problem) for service in self.services for problem in service.problems()]
         now, before = self.clock.now(), self._first_seen
         self._first_seen = seen = {key: before.get(key, now) for key in ((each.database, each.key) for each in found)}
         return [replace(each, since=each.since or seen[each.database, each.key]) for each in found]

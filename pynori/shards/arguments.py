@@ -26,6 +26,7 @@ def shard_range(name: bytes, shard_count: int) -> range:
 
 
 def bad_key(key: bytes) -> PynoriError:
+    """Return the error for a key that is empty or too long."""
     if not key:
         return InvalidArgument("a key must have at least one byte")
     return LimitExceeded(f"a key must have at most {_KEY_MAX} bytes, got {len(key)}")

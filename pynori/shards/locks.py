@@ -106,6 +106,7 @@ def _drop_if_expired(draft: Draft, namespace: bytes, key: bytes) -> None:
 
 
 def _hold(draft: Draft, namespace: bytes, key: bytes, lock: _Lock, value: bytes, expires: int) -> None:
+    """Write the key for the lock's holder, and record that this is the holder's version."""
     if lock.key_index != draft.index:  # else this entry has just handed the lock over, and reported that
         draft.changes.append((namespace, key, value, False))
     draft.put_key(namespace, key, value, expires)

@@ -105,7 +105,7 @@ class KeyMachine:
     def _write(self, group: Group, state: ShardState, draft: Draft) -> None:
         draft.write()
         if draft.changes:
-            self._put(group.log_store, changes_key(draft.index), commands.encode(draft.changes))
+            self._engine.annotate(group, changes_key(draft.index), commands.encode(draft.changes))
         if draft.due != state.due:
             state.due = draft.due
             self._save(group, state)

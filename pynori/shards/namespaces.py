@@ -248,11 +248,13 @@ def _check(command: AnyCommand) -> object:
     """Check the arguments of a command of a lease or a lock, and return what it changes."""
     if isinstance(command, GrantLease | AcquireLock):
         arguments.check_required_ttl(command.ttl_ms)
+    if isinstance(command, AcquireLock) and len(command.value) > (most := limits.KV_LOCK_VALUE_SIZE_BYTES_MAX):
+        raise LimitExceeded(f"the value of a lock must have at most {most} bytes, got {len(command.value)}")
     if isinstance(command, RenewLease | RevokeLease):
         arguments.check_lease(command.lease)
         return command.lease
     if isinstance(command, AcquireLock | ReleaseLock):
-        arguments.check_put(command.key, command.value if isinstance(command, AcquireLock) else b"", 0)
+        arguments.check_key(command.key)
         if not command.holder:
             raise InvalidArgument("the holder of a lock must be a random number other than 0")
         return command.key, command.holder
@@ -260,6 +262,7 @@ def _check(command: AnyCommand) -> object:
 
 
 def _outcome(data: bytes) -> Outcome | PynoriError:
+    """Decode the outcome of a command of a lease or a lock."""
     outcome = unpack_outcome(data)
     if outcome.status == commands.LEASE_LOST:
         return LeaseLost("the lease has expired, was revoked, or is not one of this namespace")
@@ -269,6 +272,7 @@ def _outcome(data: bytes) -> Outcome | PynoriError:
 
 
 def _transaction_outcome(transaction: Transaction, data: bytes) -> Outcome | PynoriError:
+    """Decode the outcome of a transaction. An error names the key of the condition that has failed."""
     outcome = unpack_outcome(data)
     if outcome.status == FOUND:
         return outcome

@@ -18,6 +18,7 @@ from pynori.shards import commands, leases
 from pynori.shards.commands import RECORD, Item
 from pynori.shards.messages import Number
 from pynori.shards.records import (
+    BINDING,
     HASHED_KEYS,
     KEY,
     LEASE,
@@ -91,7 +92,7 @@ class Cutter:
         if items := _take(self._hashed_items):
             return commands.encode(items)
         if items := _take(self._namespace_items):
-            return OF_NAMESPACES + commands.encode(items)
+            return OF_NAMESPACES + commands.encode([item for item in items if item is not None])
         return b""
 
     def close(self) -> None:
@@ -108,14 +109,20 @@ class Cutter:
                 yield item, len(name) + len(record)
 
     def _read_namespaces(self) -> Iterator[tuple[object, int]]:
+        """Yield each item with its size. None stands for a record of a lease that is left out, but takes time too."""
         live_leases: set[tuple[bytes, int]] = set()
         for name, record, _ in self._cursors[1]:
             namespace, kind, rest = split_name(name)
+            if kind == BINDING:
+                yield None, 0
             if kind not in (LEASE, KEY):
                 continue
             term, index, expires = RECORD.unpack_from(record)
             lease = max(0, expires - LEASED)
-            if 0 < expires <= self._now or (lease and (namespace, lease) not in live_leases):
+            if lease and (namespace, lease) not in live_leases:
+                yield None, len(record)
+                continue
+            if 0 < expires <= self._now:
                 continue
             left_ms = 0 if lease or not expires else expires - self._now
             if kind == LEASE:

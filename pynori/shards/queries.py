@@ -29,6 +29,7 @@ from pynori.shards.types import Cold, Cursor, Disk
 
 NOT_THERE = bytes([MISSING])
 NO_RESULT = result_of(NOT_THERE)
+_READ_SIZE_BYTES_MAX = 64 * limits.MIB  # of the values that a scan reads, also of those that it leaves out
 _pack_record, _unpack_record = RECORD.pack, RECORD.unpack_from
 
 
@@ -76,13 +77,15 @@ class Reader:
         table = key_prefix(self._state.side, query.namespace)
         items: list[tuple[bytes, bytes, int]] = []
         last = None
-        size_bytes = 0
+        size_bytes = read_bytes = 0
         with closing(self._rows(table, query)) as cursor:
             for count, (name, record, _) in enumerate(cursor):
-                if last is not None and (count >= query.count or size_bytes >= query.size_bytes):
+                is_full = count >= query.count or size_bytes >= query.size_bytes or read_bytes > _READ_SIZE_BYTES_MAX
+                if last is not None and is_full:
                     return encode((self._group.applied, items, last))
                 last = name[len(table) :]
                 value_size = len(record) - RECORD.size
+                read_bytes += value_size
                 left_out = value_size if value_size > query.value_size_bytes else 0
                 outcome = self._outcome(query.namespace, record[: RECORD.size] if left_out else record)
                 if outcome is None:

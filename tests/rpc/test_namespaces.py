@@ -63,6 +63,7 @@ def test_transactions(space: Namespace, kv: Client) -> None:
         (lambda kv, space: space.put_many({str(number): "" for number in range(1_001)}), "1000 writes"),
         (lambda kv, space: space.put_many(dict.fromkeys("abcde", bytes(1 << 20))), "at most"),
         (lambda kv, space: space.get_many(map(str, range(1_001))), "at most 1000 keys"),
+        (lambda kv, space: space.lock("l", value=bytes(1_025)).acquire(), "at most 1024 bytes"),
         (lambda kv, space: space.lease(ttl=0), "ttl must be a positive number"),
     ],
     ids=lambda each: each if isinstance(each, str) else "",

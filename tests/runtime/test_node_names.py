@@ -6,6 +6,7 @@ import pytest
 
 from pynori.runtime import log
 from pynori.runtime.node_names import NodeNames
+from pynori.runtime.problems import Problem
 
 NAMES = NodeNames({"A": "n1", "B": "B-east", "C": ""})
 SWAPPED = NodeNames({"A": "B", "B": "a", "C": "C", "D": "n4"})
@@ -22,6 +23,7 @@ SWAPPED = NodeNames({"A": "B", "B": "a", "C": "C", "D": "n4"})
         ("no link to A: closed by the other side", "no link to n1: closed by the other side"),
         ("run: pynori cluster undrain A", "run: pynori cluster undrain n1"),
         ("there is no task 'node A' on node A", "there is no task 'node A' on node n1"),
+        ("b'node A' or \"node A\" on node A", "b'node A' or \"node A\" on node n1"),
         ("node Alpha, node A1, node AB and change vector A:7", "node Alpha, node A1, node AB and change vector A:7"),
     ],
 )
@@ -47,6 +49,12 @@ def test_log_lines_get_the_names(caplog: pytest.LogCaptureFixture) -> None:
     try:
         with caplog.at_level(logging.WARNING, "pynori"):
             log.warn("gossip", "node A has failed")
+            log.warn("indexes", "the script has thrown: node A")
     finally:
         log.name_nodes(str)
-    assert caplog.messages == ["node n1 has failed"]
+    assert caplog.messages == ["node n1 has failed", "the script has thrown: node A"]
+
+
+def test_problems_that_may_repeat_the_text_of_users_are_left_alone() -> None:
+    problems = [Problem(key, "node A") for key in ("node/A", "index/Orders", "etl-target/1")]
+    assert [NAMES.apply_to_problem(problem).text for problem in problems] == ["node n1", "node A", "node A"]

@@ -159,6 +159,26 @@ def test_a_lease_with_more_keys_than_one_entry_deletes_still_ends_at_once(monkey
     assert stored_records(space.cluster) == {b"nshop\0k34"}
 
 
+def test_a_list_waits_for_the_deletion_of_many_expired_keys_instead_of_passing_over_them() -> None:
+    cluster = Simulation(1, nodes=1, shards=1)
+    space, lease = Space(cluster), Space(cluster).grant(60_000)
+    for start in range(0, 21_000, 1_000):
+        space.transact(*[(b"a%05d" % number, b"", 0, lease) for number in range(start, start + 1_000)])
+    space.transact((b"b", b""))
+    revoked = space.run("revoke_lease", space.name, lease)
+    page = space.run("encode_page", ListQuery(space.name, b"", None, 1, False), timeout_ms=0, stale=False)
+    assert [entry.key for entry in schema_of(ScanResponse).decode(page.entries).entries] == [b"b"]
+    assert cluster.hosts[1].status()[0].applied == revoked.index + 1
+
+
+def test_the_keys_of_a_deleted_prefix_count_towards_the_size_of_the_log() -> None:
+    space = Space(Simulation(1, nodes=1))
+    space.transact(*[(bytes(1_000) + b"%d" % number, b"") for number in range(100)])
+    before = space.cluster.hosts[1].counters()["log_bytes"]
+    space.transact(prefixes=[b""])
+    assert space.cluster.hosts[1].counters()["log_bytes"] - before > 100_000
+
+
 def test_a_lease_outlasts_its_leader_and_a_replica_gets_it_by_a_snapshot() -> None:
     cluster = Simulation(1, shards=1, options=HostOptions(log_size_bytes=1_000, log_entries_min=4))
     space = Space(cluster)

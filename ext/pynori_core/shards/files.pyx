@@ -145,6 +145,11 @@ cdef class Files:
             raise CorruptError(f"the log of shard {group.shard} lacks entry {index}")
         return found
 
+    def annotate(self, Group group not None, bytes key not None, bytes value not None):
+        """Store something beside an entry in the log. It counts towards the size of the log."""
+        self.put(group.log_store, bytes_of(key), len(key), bytes_of(value), len(value), bytes_of(value), 0)
+        group.log_bytes += len(value)
+
     cpdef int64_t term_at(self, Group group, uint64_t index) except -2:
         """The term of an entry; -1 if the log does not know it."""
         if index > group.last or index < group.before:

@@ -19,35 +19,44 @@ cdef enum:
 
     NUMBER_FIELD_SIZE_MAX = 11      # a tag and a varint
     LISTED_ENTRY_SIZE = 48          # what an entry counts towards the size of a page beside its key and value
+    READ_SIZE_MAX = 67108864        # of the records that a page reads, also of those whose values it leaves out
+    SKIPPED_MAX = 10000             # expired keys that a page passes over; with more, it waits until they are deleted
 
 
 def encode_entries(rows, size_t key_at, size_t count_max, size_t size_max, bint keys_only, outcome_of):
     """Return the encoded entries of a scan's rows, and whether more follow.
 
     `key_at` is where the key begins in the name of a row. `outcome_of` gets each record that may expire or was
-    restored, and returns the outcome of reading it. If that is None, so is the result.
+    restored, and returns the outcome of reading it. If that is None, or if too many keys have expired, the result
+    is None, and the query must be repeated after a further entry.
     """
     cdef Output entries
     cdef bytes name, record
     cdef const uint8_t* head
-    cdef size_t count = 0, size = 0, key_size, value_size
+    cdef size_t count = 0, size = 0, read_size = 0, skipped = 0, key_size, value_size
     output_init(&entries, 0)
     try:
         for name, record, _ in rows:
             if len(record) < VALUE_HEAD_SIZE or <size_t>len(name) < key_at:
                 raise CorruptError("a key of a namespace has a record that is too short")
             head = bytes_of(record)
+            read_size += len(record)
             value_size = 0 if keys_only else len(record) - VALUE_HEAD_SIZE
             if not load64(head + 8) or load64(head + 16):
                 record = outcome_of(record)
                 if record is None:
                     return None
                 if bytes_of(record)[0]:  # it has expired
+                    skipped += 1
+                    if skipped > SKIPPED_MAX or (read_size > READ_SIZE_MAX and not count):
+                        return None
+                    if read_size > READ_SIZE_MAX:
+                        return take_entries(&entries), True
                     continue
                 head = bytes_of(record) + 1
             key_size = len(name) - key_at
             size += key_size + value_size + LISTED_ENTRY_SIZE
-            if count and (count == count_max or size > size_max):
+            if count and (count == count_max or size > size_max or read_size > READ_SIZE_MAX):
                 return take_entries(&entries), True
             write_entry(&entries, bytes_of(name) + key_at, key_size, head, value_size)
             count += 1

@@ -38,7 +38,7 @@ from pynori.http.core.head import (
     without_offer,
 )
 from pynori.http.core.intake import hand_over, may_read_on
-from pynori.http.core.request import CHANNEL_PATH, Body, Request, RequestListener, answering
+from pynori.http.core.request import Body, Request, RequestListener, answering
 from pynori.http.core.response import PACKED, Answer, Reply, Response, StreamResponse, Upgrade, field, settle
 from pynori.http.core.shapes import as_pynori_error, error_response
 from pynori.http.core.stream import close_chunks, gather
@@ -51,6 +51,7 @@ from pynori.limits import (
     REQUEST_HEAD_SIZE_BYTES_MAX,
     STREAM_CHUNK_SIZE_BYTES,
 )
+from pynori.runtime import node_names
 from pynori.runtime.net.delivery import measure_delivery, set_reset_on_close
 from pynori.runtime.net.sockets import peer_has_gone
 from pynori.runtime.scheduling.fair_pool import work_for
@@ -366,8 +367,8 @@ class Connection(Wire, asyncio.Protocol):
             self.task = self.listener.loop.create_task(self.run(request, reply))
 
     def failure(self, request: Request, error: BaseException) -> Response:
-        """Return the response to an error. It names nodes, unless it is about documents or goes to another node."""
-        if isinstance(error, PynoriError) and not request.route.operation and request.route.path != CHANNEL_PATH:
+        """Return the response to an error. That of a route for administration calls nodes by their names."""
+        if isinstance(error, PynoriError) and request.route.path.startswith(node_names.ROUTE_PREFIXES):
             message = self.listener.server.state.naming.names.apply(error.message)
             if message != error.message:
                 error.args = (message,)

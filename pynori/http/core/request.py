@@ -80,7 +80,6 @@ Form = TypeVar("Form")
 Handler = Callable[["Request"], Reply]
 
 REQUEST_ID = "raft-request-id"  # query key: under this id of the client's a change is made once
-CHANNEL_PATH = "/cluster/channel"  # of the route by which nodes connect to each other
 ANY_ETAG = "*"
 ETAG_LIST = re.compile(r'(?:W/)?"[^"]*"(?:[ \t]*,[ \t,]*(?:W/)?"[^"]*")+')
 JSON_START = re.compile(rb"[ \t\r\n]*[{\[]")

@@ -16,7 +16,6 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from pynori import limits
 from pynori.http.connection.listener import Listener
 from pynori.http.connection.protocol import Connection
-from pynori.http.core.request import CHANNEL_PATH
 from pynori.http.core.router import Router
 from pynori.http.grpc.admin import admin_routes
 from pynori.http.grpc.callers import CallerConnection
@@ -37,6 +36,7 @@ if TYPE_CHECKING:
 
 __all__ = ["RpcListener", "listen_for_rpc", "require_library"]
 
+CHANNEL_PATH = "/cluster/channel"
 PREFACE = b"PRI"  # how HTTP/2 begins
 SERVICES = (methods.KV, methods.NAMESPACES, methods.LOCKS, methods.META, methods.ADMIN)
 Accept = Callable[[], asyncio.Protocol]

@@ -30,6 +30,8 @@ def test_commands_and_routes_take_either_word_and_use_one_name(tmp_path):
         assert [line.split()[0] for line in status[2:]] == ["n1", "n2", "n3"]
         assert "voting members: n1, n2, n3" in await command(a, "checklist", code=7)
         assert (await a.ask("GET", "/cluster/topology"))["NodeTag"] == "A"
+        with pytest.raises(Refused, match="// node A"):
+            await a.ask("PUT", "/databases/db/subscriptions", {"Query": "from Orders ) // node A"})
 
         await cluster.stop(c)
         await until(lambda: "node/C" in a.problems())
