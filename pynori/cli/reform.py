@@ -140,6 +140,7 @@ def _responds(url: str, topology_id: str) -> bool:
 
 async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reformation, writes: bool) -> list[int]:
     """Returns the shards of which no replica is left."""
+    from pynori.runtime.clock import SystemClock
     from pynori.server.kv.hosting import folder_of, forget_old_copy
     from pynori.server.process.data_directory import SHARDS
     from pynori.shards.disk import LsmDisk
@@ -164,7 +165,8 @@ async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reform
             elif writes and (newest := reaches.index(max(reaches))):
                 copy_replica(disks[newest], disks[0], shard)
         if writes:
-            make_only_voter(disks[0], plan.node_id, plan.started)
+            # With the time as the term, fencing tokens keep rising although indexes may be given again.
+            make_only_voter(disks[0], plan.node_id, plan.started, int(SystemClock().now().timestamp()))
             forget_old_copy(own.parent)
     return lost
 

@@ -222,8 +222,9 @@ def _greet(
 ) -> None:
     """Print the start-up lines, and warn if an unsecured server listens beyond the loopback address."""
     where = "in memory, lost when the server stops" if settings.run_in_memory else str(settings.data_dir.absolute())
+    name = settings.node_id if rpc is not None and settings.node_id else node_tag
     lines = [
-        f"Pynori {pynori.__version__}, node {node_tag}, {'secured' if settings.secured else 'unsecured'}",
+        f"Pynori {pynori.__version__}, node {name}, {'secured' if settings.secured else 'unsecured'}",
         f"Data: {where}",
         f"Databases: {len(databases)}" + (f" ({', '.join(databases[:5])}{', ...' if len(databases) > 5 else ''})"),
         f"Studio: {url}/studio",

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 
 from pynori_core.rpc import now
@@ -35,6 +36,7 @@ class AsyncLock:
         self._timeout_s = timeout_s
         self._is_in_use = False
         self._holding: tuple[QueuedLock | PolledLock, Renewal] | None = None
+        self._release: asyncio.Task[bool] | None = None
 
     @property
     def held(self) -> bool:
@@ -85,14 +87,19 @@ class AsyncLock:
         protocol, renewal = self._holding
         was_held = renewal.is_held
         self._holding = None
-        try:
-            await renewal.stop()
-            with suppress(Unavailable, RequestTimeout):
-                was_held &= await protocol.release(min(self._router.timeout_s, self._claim.ttl_s))
-        finally:
-            self._is_in_use = False
-        if not was_held:
+        self._is_in_use = False
+        # Waiters must get the lock even if the caller is cancelled now.
+        self._release = asyncio.create_task(self._give_up(protocol, renewal))
+        self._release.add_done_callback(lambda task: task.cancelled() or task.exception())
+        if not (await asyncio.shield(self._release) and was_held):
             raise LockLost(f"the lock {self._name} was lost before its release, so another holder may have had it")
+
+    async def _give_up(self, protocol: QueuedLock | PolledLock, renewal: Renewal) -> bool:
+        """Release the lock, and return False if the cluster says that it was not held."""
+        await renewal.stop()
+        with suppress(Unavailable, RequestTimeout):
+            return await protocol.release(min(self._router.timeout_s, self._claim.ttl_s))
+        return True
 
     @property
     def _name(self) -> str:

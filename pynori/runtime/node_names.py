@@ -31,7 +31,7 @@ _TAG = r"[A-Z]+(?![\w-]|[.:/]\w)"
 _QUOTED = r"""(?<!\w)b?(?:'[^']*'|"[^"]*")"""
 _BEFORE_TAGS = r"(?<![\w-])(?:[Nn]odes?|link(?:ed)? to|cluster undrain|database (?:add|remove)-node \S+) "
 _TAGS = rf"{_TAG}(?:(?:, | and ){_TAG}){{0,63}}"  # the bound keeps a search linear
-_WITNESSES = rf"(?<![\w-]){_TAGS}(?= (?:reaches|reach|cannot reach|could not reach) it)"
+_WITNESSES = rf"(?<![\w-]){_TAGS}(?=(?:, this node)? (?:reaches|reach|cannot reach|could not reach) it)"
 _MENTION = re.compile(rf"{_QUOTED}|(?P<before>{_BEFORE_TAGS})(?P<tags>{_TAGS})|(?P<witnesses>{_WITNESSES})")
 
 

@@ -17,6 +17,7 @@ EXTENDED = 7  # a `Command` in MessagePack follows. Only nodes that know format 
 CHANGE_HEAD = struct.Struct("<BBHHQ")
 CONDITION = struct.Struct("<QQ")
 RESTORE_HEAD = struct.Struct("<BQ")  # operation, and the index of the restore's first entry
+FORGET = b"\1"  # after the head of a restore's last entry: drop the idempotency keys too. It needs format 2
 
 # The first byte of an outcome.
 FOUND, MISSING, MISMATCH, NO_VERSION = 0, 1, 2, 3
@@ -124,7 +125,10 @@ class _Query(msgspec.Struct, array_like=True):
 
 
 class PositionQuery(_Query, tag=1):
-    """The applied index."""
+    """The applied index. With a term, the log must not have another one at `index`."""
+
+    term: int = 0
+    index: Number = 0
 
 
 class ScanQuery(_Query, tag=2):

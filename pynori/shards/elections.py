@@ -96,6 +96,8 @@ class Elections:
         if not node.placement.founders[shard] and not group.term:
             self.on_unfounded(shard)
         elif self._may_stand(group) and (search.steps > 1 or group.term or not node.rank(group)):
+            if group.term < node.placement.least_term:
+                self._roles.enter_term(group, node.placement.least_term)
             self._run(group, self._core(group), Message(MessageKind.CAMPAIGN))
         if search.steps == 1 and shard in self._campaigns:
             return

@@ -64,7 +64,7 @@ def _changes_of(disk: Disk, group: Group, index: int, entry: bytes) -> list[Chan
         return []
     operation = entry[ENTRY.size]
     if operation == commands.EXTENDED:
-        return _shown_puts(index, entry, outcome) + _stored_changes(disk, group, index)
+        return _stored_changes(disk, group, index) + _shown_puts(index, entry, outcome)
     if outcome is not None:
         return []
     if operation > DELETE:

@@ -51,9 +51,10 @@ class Restore:
 
     def __init__(
         self, engine: Engine, shard: int, read: Callable[[Callable[[bytes | None], None]], object],
-        done: Callable[[PynoriError | None], object],
+        done: Callable[[PynoriError | None], object], forgets: bool,
     ) -> None:  # fmt: skip
         self._engine, self._shard, self._read, self._done = engine, shard, read, done
+        self._forgets = forgets
         self._begun = 0
 
     def start(self) -> None:
@@ -76,7 +77,8 @@ class Restore:
 
     def _give(self, part: bytes | None) -> None:
         if part is None:
-            self._submit(commands.FINISH_RESTORE, b"", lambda index: self._finish())
+            option = commands.FORGET if self._forgets else b""
+            self._submit(commands.FINISH_RESTORE, option, lambda index: self._finish())
             return
         try:
             check_part(part, self._shard, len(self._engine.groups))

@@ -6,7 +6,7 @@ whole cluster of hosts runs in a seeded simulation.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import cache
 
 from pynori.cluster.raft.types import Membership
@@ -115,9 +115,9 @@ class Host:
         """Tell how far the free space is above the level at which puts are refused. The logs shrink with it."""
         self._control.retention.spare_bytes = size_bytes
 
-    def identify(self, cluster_id: str, marks_tokens: bool) -> None:
-        """Refuse the resume tokens of other clusters. `marks_tokens` says that all nodes read tokens that name one."""
-        self._control.watches.tokens.identify(cluster_id, marks_tokens)
+    def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int] | None = None) -> None:
+        """Refuse the resume tokens of other clusters and of earlier histories of shards, as `Tokens.identify` says."""
+        self._control.watches.tokens.identify(cluster_id, marks_tokens, histories)
 
     def catch_up_with(self, catch_up: Callable[[Then], object]) -> None:
         """Give the function that calls back once `place` has been told all that the cluster had agreed on before."""

@@ -146,15 +146,22 @@ class Keys:
         Scan(self._node.engine, self._used, self._watches.tokens, request, take, seconds_of(timeout_ms)).start()
 
     def watch(
-        self, key: bytes, deliver: Deliver, is_prefix: bool = False, after_index: int | None = None, resume: bytes = b""
+        self,
+        key: bytes,
+        deliver: Deliver,
+        is_prefix: bool = False,
+        after_index: int | None = None,
+        resume: bytes = b"",
+        after_term: int = 0,
     ) -> Watch:
         """Deliver an empty list once the watch stands, then the changes; an error ends it.
 
-        It begins now, after the version with the index `after_index` (of one key), or at the token `resume`.
+        It begins now, after the version with the index `after_index` (of one key), or at the token `resume`. If
+        `after_term` is given, it must be that version's term.
         """
         shards = range(self._count) if is_prefix else shard_range(key, self._count)
         watch = Watch(self._watches, Target(b"", key, is_prefix), shards, deliver)
-        self._watches.open(watch, after_index, resume)
+        self._watches.open(watch, after_index, after_term, resume)
         return watch
 
     def export(self, shard: int, deliver: Callable[[bytes | PynoriError | None], object]) -> Export:
@@ -163,10 +170,13 @@ class Keys:
 
     def restore(
         self, shard: int, read: Callable[[Callable[[bytes | None], None]], object],
-        done: Callable[[PynoriError | None], object],
+        done: Callable[[PynoriError | None], object], forgets: bool = False,
     ) -> None:  # fmt: skip
-        """Replace the keys of a shard, which must exist. `read` is given a function for the next part, or None."""
-        Restore(self._node.engine, shard, read, done).start()
+        """Replace the keys of a shard, which must exist. `read` is given a function for the next part, or None.
+
+        `forgets` also drops the shard's idempotency keys, so that undone writes can be repeated. It needs format 2.
+        """
+        Restore(self._node.engine, shard, read, done, forgets).start()
 
 
 def _changed(outcome: bytes) -> Result | PynoriError:

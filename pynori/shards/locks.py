@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from pynori.rpc.names import fencing_token
 from pynori.shards.commands import FOUND, LOCK_LOST, OUTCOME, QUEUED, RECORD, AcquireLock, ReleaseLock, pack_outcome
-from pynori.shards.records import LOCK, TICKET, WAITER, Draft, key_prefix, prefix_end, record_prefix
+from pynori.shards.records import LOCK, TICKET, WAITER, Draft, prefix_end, record_prefix
 
 _LOCK = struct.Struct("<QQQQ")
 _NUMBER = struct.Struct(">Q")
@@ -99,8 +99,7 @@ def _held_lock(draft: Draft, namespace: bytes, key: bytes) -> _Lock | None:
 
 def _drop_if_expired(draft: Draft, namespace: bytes, key: bytes) -> None:
     """Delete an expired key now, so that a newcomer does not pass those who wait for it."""
-    is_stored = draft.get(key_prefix(draft.side, namespace) + key) is not None
-    if is_stored and draft.get_key(namespace, key) is None:
+    if draft.has_expired(namespace, key):
         draft.changes.append((namespace, key, None, True))
         delete_key(draft, namespace, key)
 

@@ -15,7 +15,7 @@ from typing import Any
 from pynori_core.shards import EMPTY, Engine, Group
 
 from pynori import limits
-from pynori.errors import InvalidArgument, Unavailable
+from pynori.errors import HistoryGone, InvalidArgument, Unavailable
 from pynori.shards import commands, expiration, leases, locks, transactions
 from pynori.shards.commands import (
     CHANGE_HEAD,
@@ -30,6 +30,7 @@ from pynori.shards.commands import (
     ChangesQuery,
     ExportQuery,
     ListQuery,
+    PositionQuery,
     ReadQuery,
     ScanQuery,
 )
@@ -218,6 +219,8 @@ class KeyMachine:
             return None
         if operation == commands.FINISH_RESTORE:
             state.side, spare, state.restored, state.due = spare, state.side, (term, index), 1
+            if entry[ENTRY.size + commands.RESTORE_HEAD.size :] == commands.FORGET:
+                self._batch.delete_range(group.store, _IDEMPOTENCY, prefix_end(_IDEMPOTENCY))
         state.loading = index if operation == commands.BEGIN_RESTORE else 0
         for table in (HASHED_KEYS[spare], RECORDS[spare]):
             for prefix in (table, EXPIRY_INDEXES[table]):
@@ -247,6 +250,15 @@ class KeyMachine:
                 return read_events(self._engine, self._disk, group, decoded)
             case ExportQuery():
                 return self._export(group, decoded, now)
+            case PositionQuery():
+                return self._position(group, decoded)
+
+    def _position(self, group: Group, query: PositionQuery) -> bytes:
+        if query.term and self._engine.term_at(group, query.index) not in (-1, query.term):
+            raise HistoryGone(
+                f"shard {group.shard} has never had the version {query.term}-{query.index}. It may be from before a"
+                " restore or a loss of data. Read the keys again, and watch from there."
+            )
         return commands.encode(group.applied)
 
     def _export(self, group: Group, query: ExportQuery, now: int) -> bytes:

@@ -151,10 +151,11 @@ class Namespaces:
         is_prefix: bool = False,
         after_index: int | None = None,
         resume: bytes = b"",
+        after_term: int = 0,
     ) -> Watch:
         """Watch as `Keys.watch` does. All events have one order, and those of a transaction come together."""
         watch = Watch(self._watches, Target(namespace, key, is_prefix), shard_range(namespace, self._count), deliver)
-        self._watches.open(watch, after_index, resume)
+        self._watches.open(watch, after_index, after_term, resume)
         return watch
 
     # ------------------------------------------------------------ transactions and leases
@@ -165,8 +166,9 @@ class Namespaces:
             arguments.check_transaction(transaction)
             shard = self._shard_of(transaction)
             if transaction.idempotency_key:
-                written = ([put.key for put in transaction.puts], transaction.deletes, transaction.prefixes)
-                transaction = _with_scope(transaction, written)
+                written = sorted([*(put.key for put in transaction.puts), *transaction.deletes])
+                only_deletes = not transaction.puts  # as among hashed keys, a delete does not repeat a put
+                transaction = _with_scope(transaction, (written, sorted(set(transaction.prefixes)), only_deletes))
         except PynoriError as error:
             done(error)
             return

@@ -190,6 +190,10 @@ class Draft:
             expires = lease_expiration(self.get, self.side, namespace, expires - LEASED)
         return None if 0 < expires <= self.stamp else record
 
+    def has_expired(self, namespace: bytes, key: bytes) -> bool:
+        """Return whether a key has expired, but is still stored, so that watches have not been told."""
+        return self.get(key_prefix(self.side, namespace) + key) is not None and self.get_key(namespace, key) is None
+
     def version_of(self, record: bytes) -> Version:
         term, index, _ = RECORD.unpack_from(record)
         return (term, index) if index else self.restored

@@ -51,11 +51,11 @@ def copy_replica(source: LsmDisk, target: LsmDisk, shard: int) -> None:
     _write(target, sync=False)
 
 
-def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int]) -> None:
+def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int], least_term: int = 0) -> None:
     """Durably make this node the only voter of these shards. A shard without a state here becomes an empty one."""
     for shard in shards:
         record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
-        _make_only_voter(disk, node_id, shard, record, record.term + limits.REFORM_TERM_GAP)
+        _make_only_voter(disk, node_id, shard, record, max(record.term + limits.REFORM_TERM_GAP, least_term))
     disk.batch.delete(NODE_STORE, RECOVERY_KEY)
     _write(disk, sync=True)
 

@@ -32,23 +32,38 @@ class Tokens:
     """Issues and reads the tokens of one node."""
 
     def __init__(self) -> None:
-        self._mark = b""  # of this node's cluster
+        self._cluster_id = ""
+        self._histories: Mapping[int, int] = {}
+        self._marks: dict[int | None, bytes] = {}  # of the tokens of one shard, and for None of all
         self._marks_tokens = False
 
-    def identify(self, cluster_id: str, marks_tokens: bool) -> None:
-        """Name the cluster. Tokens name it too only with `marks_tokens`, because older nodes refuse such tokens."""
-        self._mark = hashlib.blake2b(cluster_id.encode(), digest_size=_MARK_SIZE_BYTES).digest()
+    def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int] | None = None) -> None:
+        """Name the cluster. Tokens name it too only with `marks_tokens`, because older nodes refuse such tokens.
+
+        `histories` has a number for each shard that was founded again. Its earlier tokens are of another log.
+        """
+        if (cluster_id, histories or {}) != (self._cluster_id, self._histories):
+            self._cluster_id = cluster_id
+            self._histories = histories or {}
+            self._marks.clear()
         self._marks_tokens = marks_tokens
+
+    def _mark(self, shard: int | None) -> bytes:
+        if shard not in self._marks:
+            covered = sorted(item for item in self._histories.items() if shard in (None, item[0]))
+            text = self._cluster_id + "".join(f"/{number}:{history}" for number, history in covered)
+            self._marks[shard] = hashlib.blake2b(text.encode(), digest_size=_MARK_SIZE_BYTES).digest()
+        return self._marks[shard]
 
     def encode(self, first_shard: int, positions: Sequence[int]) -> bytes:
         if self._marks_tokens:
-            return _encode((_MARKED, first_shard, positions, self._mark))
+            return _encode((_MARKED, first_shard, positions, self._mark(first_shard if len(positions) == 1 else None)))
         return _encode((_UNMARKED, first_shard, positions))
 
     def encode_for(self, shards: range, positions: Mapping[int, int]) -> bytes:
         """Return a token for one shard or all. Those without a position are at 0."""
         if self._marks_tokens and len(shards) > 1 and len(positions) * _SPARSE_SHARE <= len(shards):
-            return _encode((_SPARSE, 0, list(positions.values()), self._mark, list(positions)))
+            return _encode((_SPARSE, 0, list(positions.values()), self._mark(None), list(positions)))
         return self.encode(shards[0], list(map(positions.get, shards, repeat(0))))
 
     def decode(self, data: bytes, shards: range, shard_count: int) -> dict[int, int]:
@@ -60,8 +75,13 @@ class Tokens:
             token = _decode(data)
         except msgspec.DecodeError:
             raise InvalidArgument("a resume token must come from a watch or a scan, got other bytes") from None
-        if token.format in (_MARKED, _SPARSE) and token.mark != self._mark:
-            raise HistoryGone("the resume token is of another cluster. Read the keys again, and watch from there.")
+        is_of_one_shard = token.format == _MARKED and len(token.positions) == 1 and token.first_shard < shard_count
+        mark = self._mark(token.first_shard if is_of_one_shard else None)
+        if token.format in (_MARKED, _SPARSE) and token.mark != mark:
+            raise HistoryGone(
+                "the resume token is of another cluster, or from before a shard lost its majority. Read the keys again,"
+                " and watch from there."
+            )
         is_listed = len(token.shards) == len(token.positions) and max(token.shards, default=0) < shard_count
         if token.format == _SPARSE and is_listed:
             return {shard: at for shard, at in zip(token.shards, token.positions, strict=True) if shard in shards}

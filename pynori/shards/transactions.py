@@ -36,6 +36,8 @@ def apply(draft: Draft, transaction: Transaction) -> bytes | None:
         count = _delete(draft, transaction, keys)
         outcome = pack_outcome(FOUND, draft.term, draft.index, count, keys[-1] if has_more else b"")
     for key, value, ttl_ms, lease in transaction.puts:
+        if draft.has_expired(namespace, key):
+            draft.changes.append((namespace, key, None, True))
         draft.put_key(namespace, key, value, LEASED + lease if lease else ttl_ms and draft.stamp + ttl_ms)
     return outcome
 

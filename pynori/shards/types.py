@@ -65,11 +65,13 @@ class Placement:
     founders: by shard, the voters with which it is created. Once they are not empty, they must never change.
     replicas: by shard, the voters that it should have, the preferred leader first.
     nodes: all nodes that run a host.
+    least_term: below which no leader is elected, so that versions differ from those of an earlier cluster.
     """
 
     founders: Sequence[tuple[int, ...]]
     replicas: Sequence[tuple[int, ...]]
     nodes: frozenset[int]
+    least_term: int = 0
 
 
 @dataclass(frozen=True, slots=True)

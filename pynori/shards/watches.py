@@ -16,7 +16,7 @@ from functools import partial
 from typing import NamedTuple
 
 import msgspec
-from pynori_core.shards import READ, STALE, Group, Peer, result_of
+from pynori_core.shards import READ, STALE, Group, Peer, Result, result_of
 
 from pynori import limits
 from pynori.errors import HistoryGone, InvalidArgument, Overloaded, PynoriError, RequestTimeout, Unavailable
@@ -63,6 +63,7 @@ class Watch:
         self.positions: dict[int, int] = {}  # in the shards where it may be behind the feed, or ahead of it
         self.behind: dict[int, None] = {}
         self.reading: set[int] = set()
+        self.after = PositionQuery()  # the version after which it begins, if that is given with its term
         self.unknown = 1  # how many shards have not told their position; at first, it is not known which are used
         self.is_paused = False
         self.is_over = False
@@ -72,6 +73,12 @@ class Watch:
         if self.is_over or shard in self.behind:
             return own
         return max(own, self._watches.feeds.get(shard, 0))
+
+    def has_seen(self, shard: int, version: Result) -> bool:
+        """Return whether a version is from before the position of a watch that is behind."""
+        position = self.positions[shard]
+        is_of_other_history = position == self.after.index and 0 < self.after.term < version.term
+        return version.index <= position and not is_of_other_history
 
     def token(self) -> bytes:
         """Return a token that resumes after everything that has been delivered."""
@@ -120,7 +127,7 @@ class Watches:
         self._polled_at = 0.0
         self.is_polling = False
 
-    def open(self, watch: Watch, after_index: int | None, resume: bytes) -> None:
+    def open(self, watch: Watch, after_index: int | None, after_term: int, resume: bytes) -> None:
         """Begin a watch now, after an index of its only shard, or at a token. A wrong argument ends it."""
         _, key, is_prefix = watch.target
         try:
@@ -130,6 +137,7 @@ class Watches:
         except PynoriError as error:
             self.end(watch, error)
             return
+        watch.after = PositionQuery(after_term, after_index or 0)
         self.start(watch, positions)
 
     def _first_positions(self, shards: range, after_index: int | None, resume: bytes) -> dict[int, int] | None:
@@ -165,9 +173,10 @@ class Watches:
         shards = self._used.among(watch.shards)
         watch.behind = dict.fromkeys(shards)
         watch.unknown += len(shards)
+        query = commands.encode(watch.after)
         for shard in shards:
             located = partial(self._located, watch, shard, begins_now)
-            self._engine.submit(shard, READ, _POSITION, located, _decode_position, _WAIT_S)
+            self._engine.submit(shard, READ, query, located, _decode_position, _WAIT_S)
         self._count_located(watch)
 
     def _located(self, watch: Watch, shard: int, begins_now: bool, position: int | PynoriError) -> None:
@@ -282,8 +291,7 @@ class Watches:
                 self._caught(watch, shard, part)
                 return
             applied, items, _ = part
-            indexes = [result_of(outcome).index for found_key, outcome, _ in items if found_key == key]
-            is_unchanged = bool(indexes) and indexes[0] <= watch.positions[shard]
+            is_unchanged = any(watch.has_seen(shard, result_of(outcome)) for name, outcome, _ in items if name == key)
             self._caught(watch, shard, (applied, False, []) if is_unchanged else changes)
 
         query = commands.encode(ScanQuery(key, None, 1, 0, 0, namespace))

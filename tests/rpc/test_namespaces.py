@@ -142,6 +142,20 @@ def test_fifty_waiters_are_served_in_order_with_few_writes(node: Node, prefix: b
     asyncio.run(main())
 
 
+def test_a_release_that_is_cancelled_still_frees_the_lock(node: Node, prefix: bytes) -> None:
+    async def main() -> None:
+        async with pynori.kv.aconnect(node.address, timeout=WAIT_SECONDS) as kv:
+            lock = kv.lock(prefix, ttl=600)
+            assert await lock.acquire()
+            release = asyncio.create_task(lock.release())
+            await asyncio.sleep(0)
+            release.cancel()
+            async with kv.lock(prefix, timeout=WAIT_SECONDS):
+                assert release.cancelled()
+
+    asyncio.run(main())
+
+
 def test_asyncio(node: Node, space: Namespace) -> None:
     async def main() -> None:
         async with pynori.kv.aconnect(node.address, timeout=WAIT_SECONDS) as kv:

@@ -20,6 +20,7 @@ SWAPPED = NodeNames({"A": "B", "B": "a", "C": "C", "D": "n4"})
         ("this node's copy on node A: it's old", "this node's copy on node n1: it's old"),
         ("Run: pynori database add-node A B", "Run: pynori database add-node A B-east"),
         ("A and B cannot reach it either", "n1 and B-east cannot reach it either"),
+        ("A, this node could not reach it", "n1, this node could not reach it"),
         ("no link to A: closed by the other side", "no link to n1: closed by the other side"),
         ("run: pynori cluster undrain A", "run: pynori cluster undrain n1"),
         ("there is no task 'node A' on node A", "there is no task 'node A' on node n1"),

@@ -75,6 +75,23 @@ def test_an_idempotency_key_counts_for_the_same_keys_only(space: Space) -> None:
     assert [(event.key, event.value) for event in events] == [(b"a", b"1"), (b"a", b"2"), (b"b", b"1")]
 
 
+def test_a_repetition_may_list_its_keys_in_another_order(space: Space) -> None:
+    first = space.transact((b"m", b"1"), (b"n", b"1"), once=b"payout", deletes=[b"x", b"y"], prefixes=[b"p", b"q"])
+    again = space.transact((b"n", b"2"), (b"m", b"2"), once=b"payout", deletes=[b"y", b"x"], prefixes=[b"q", b"p"])
+    assert again == first and space.contents() == {b"m": b"1", b"n": b"1"}
+    assert space.transact(once=b"payout", deletes=[b"m", b"n", b"x", b"y"], prefixes=[b"p", b"q"]).number == 2
+
+
+def test_a_key_that_is_put_again_before_the_sweep_is_reported_as_expired_first() -> None:
+    space = Space(Simulation(1, nodes=1))
+    events = space.watch()
+    space.transact((b"a", b"1", 1))
+    space.cluster.run(0.002)
+    space.transact((b"a", b"2"), conditions=[Condition(b"a", ABSENT)])
+    space.cluster.run(2)
+    assert [(event.value, event.is_expired) for event in events] == [(b"1", False), (None, True), (b"2", False)]
+
+
 @pytest.mark.parametrize(
     ("puts", "parts", "cause"),
     [
@@ -155,7 +172,7 @@ def test_a_lease_with_more_keys_than_one_entry_deletes_still_ends_at_once(monkey
     assert space.contents() == {}
     space.transact((b"34", b"kept"))
     space.cluster.run(3)
-    assert sorted(event.key for event in events if event.value is None) == [b"%02d" % number for number in range(34)]
+    assert sorted(event.key for event in events if event.value is None) == [b"%02d" % number for number in range(35)]
     assert stored_records(space.cluster) == {b"nshop\0k34"}
 
 

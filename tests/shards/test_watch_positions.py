@@ -4,6 +4,7 @@ import pytest
 from pynori_core.shards import shard_of
 
 from pynori.errors import HistoryGone, NoLeader
+from pynori.shards.tokens import Tokens
 from pynori.shards.types import HostOptions, Placement, Put
 from tests.shards.simulation import Simulation
 from tests.shards.spaces import Space
@@ -42,6 +43,29 @@ def test_a_version_that_is_still_current_starts_a_watch() -> None:
     assert watched(cluster, b"quiet", after_index=quiet.index) == [b"next"]
     assert watched(cluster, b"changed", after_index=changed.index) == [HistoryGone]
     assert watched(cluster, b"deleted", after_index=deleted.index + 9) == [HistoryGone]
+
+
+def test_a_version_of_another_history_starts_no_watch() -> None:
+    cluster = short_logs()
+    cluster.call(cluster.hosts[1].raise_term, 0, 10_000)
+    first, second = (cluster.call(cluster.hosts[1].keys.put, key, b"1") for key in (b"a", b"b"))
+    assert watched(cluster, b"c", after_index=first.index, after_term=first.term) == [b"next"]
+    assert watched(cluster, b"c", after_index=first.index, after_term=1) == [HistoryGone]
+    truncate(cluster)
+    assert watched(cluster, b"a", after_index=second.index, after_term=1) == [HistoryGone]
+    assert watched(cluster, b"b", after_index=second.index, after_term=second.term) == [b"next"]
+
+
+def test_a_token_is_refused_once_one_of_its_shards_was_founded_again() -> None:
+    tokens = Tokens()
+    tokens.identify("cluster", marks_tokens=True)
+    of_all, of_revived, of_other = (tokens.encode_for(shards, {2: 7}) for shards in (range(8), range(2, 3), range(1)))
+    tokens.identify("cluster", marks_tokens=True, histories={2: 10_001})
+    for token in (of_all, of_revived):
+        with pytest.raises(HistoryGone, match="lost its majority"):
+            tokens.decode(token, range(2, 3), 8)
+    assert tokens.decode(of_other, range(1), 8) == {0: 0}
+    assert tokens.decode(tokens.encode_for(range(8), {2: 9}), range(2, 3), 8) == {2: 9}
 
 
 @pytest.mark.parametrize("key", [b"quiet", b"qui"], ids=["present", "missing"])

@@ -19,6 +19,7 @@ from pynori.cluster.model.shard_table import (
     ALIVE,
     FORMAT,
     LAYOUT,
+    LEAST_TERM,
     NODES,
     PLAN,
     SCHEDULES,
@@ -90,17 +91,26 @@ def upgrade(view: View, fields: Fields, index: int) -> None:
     levels.note_level(view)
 
 
+def raise_terms(view: View, fields: Fields, index: int) -> None:
+    """Let the shards that are founded from now on begin at a term. fields: least_term."""
+    view.put("cluster", LEAST_TERM, max(view.get("cluster", LEAST_TERM) or 0, fields["least_term"]))
+    levels.note_level(view)
+
+
 def revive(view: View, fields: Fields, index: int) -> None:
-    """Found stranded shards again, on their last holder or else empty on another node. fields: shards.
+    """Found stranded shards again, on their last holder or else empty on another node. fields: shards; least_term.
 
     Replicas with a term below `least_term` are of the old group; `shards/reforming.py` converts or deletes them.
     """
     plan, nodes = view.get("cluster", PLAN), _members(view)
+    if "least_term" in fields:
+        levels.note_level(view)
     for shard in fields["shards"]:
         known = view.get("cluster", shard_key(shard))
         able = [each for each in (*known["holders"], *planned(plan, shard)) if each in nodes]
         if is_stranded(known, nodes) and able:
             term = max(known["term"], known.get("least_term", 0)) + limits.REFORM_TERM_GAP
+            term = max(term, fields.get("least_term", 0))
             changed = {"step": known["step"] + 1, "term": term, "least_term": term}
             view.put("cluster", shard_key(shard), _founded(able[:1], nodes, index) | changed)
 

@@ -117,6 +117,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("shards.put_plan", 1, shards.put_plan),
         Command("shards.put_schedule", 1, shards.put_schedule),
         Command("shards.put_status", 1, shards.put_status),
+        Command("shards.raise_terms", 1, shards.raise_terms),
         Command("shards.register", 1, shards.register),
         Command("shards.revive", 1, shards.revive),
         Command("shards.set_states", 1, shards.set_states),

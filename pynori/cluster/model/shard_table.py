@@ -16,6 +16,7 @@ PREFIX: Final = "kv/"
 NODES: Final = "kv/nodes"
 LAYOUT: Final = "kv/layout"  # from the first use on
 FORMAT: Final = "kv/format"  # once the shards may hold entries of format 2
+LEAST_TERM: Final = "kv/least_term"  # of all shards, in a cluster that was restored from another
 PLAN: Final = "kv/plan"
 SHARD: Final = "kv/shard/"
 SCHEDULES: Final = "kv/schedules"
@@ -76,6 +77,12 @@ def is_stranded(entry: Value, nodes: Mapping[int, Value]) -> bool:
     """
     groups = entry["replicas"], entry["holders"]
     return any(sum(each in nodes for each in group) < min(2, len(group)) for group in groups)
+
+
+def histories(started: Mapping[int, Value]) -> dict[int, int]:
+    """Return, for each shard that has gone on without its majority, a number that changes each time it does so."""
+    numbers = {shard: entry.get("least_term", 0) + entry.get("reformed_at", 0) for shard, entry in started.items()}
+    return {shard: number for shard, number in numbers.items() if number}
 
 
 def moving(table: Mapping[str, Any], shards: list[int]) -> list[int]:

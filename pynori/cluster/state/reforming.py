@@ -107,7 +107,6 @@ def _keep_shards(view: View, node_id: int, index: int) -> bool:
     for key in view.keys("cluster", shard_table.SHARD):
         entry = view.get("cluster", key)
         alone = {name: [node_id] for name in ("founders", "replicas", "holders")}
-        view.put(
-            "cluster", key, entry | alone | {"goal": None, "step": entry["step"] + 1, "leader": node_id, "etag": index}
-        )
+        changed = {"goal": None, "step": entry["step"] + 1, "leader": node_id, "reformed_at": index, "etag": index}
+        view.put("cluster", key, entry | alone | changed)
     return True

@@ -13,7 +13,7 @@ from itertools import islice
 from pynori import limits
 from pynori.errors import PynoriError, Unavailable
 from pynori.http.core.access import Permission
-from pynori.http.grpc.unary import ENTRY_SIZE_BYTES
+from pynori.http.grpc.unary import ENTRY_SIZE_BYTES, version_pair
 from pynori.rpc import methods
 from pynori.rpc.connection import Route
 from pynori.rpc.messages import ClusterView, Version, WatchEvent, WatchNamespaceRequest, WatchRequest, WatchResponse
@@ -100,10 +100,16 @@ class Watches:
             await self._serve(stream, request.watch or WatchRequest(), partial(host.namespaces.watch, namespace))
 
     async def _serve(self, stream: Stream, request: WatchRequest, watch: Callable[..., Watch]) -> None:
-        after = None if request.after is None else request.after.index
-        sender = _Sender(
-            stream, lambda deliver: watch(request.key, deliver, request.prefix, after, request.resume_token)
+        after_term, after_index = version_pair(request.after) or (0, None)
+        begin = partial(
+            watch,
+            request.key,
+            is_prefix=request.prefix,
+            after_index=after_index,
+            after_term=after_term,
+            resume=request.resume_token,
         )
+        sender = _Sender(stream, begin)
         stream.before_end = sender.send_progress
         self._senders[sender] = None
         if self._supervisor is None or self._supervisor.done():

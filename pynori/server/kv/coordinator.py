@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from pynori import limits
+from pynori.cluster.commands import levels
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import shard_table
 from pynori.cluster.model.shard_table import ALIVE, FAILED, LOST, SUSPECT, Value, is_stranded
@@ -101,7 +102,10 @@ class Coordinator:
     async def _revive(self) -> None:
         table = self._table
         if stranded := [each for each in table.misplaced() if is_stranded(table.started[each], table.nodes)]:
-            await self._state.driver.propose("shards.revive", {"shards": stranded})
+            fields: dict[str, object] = {"shards": stranded}
+            if self._state.is_known_to_support(levels.LEVEL):  # with the time as the term, fencing tokens keep rising
+                fields["least_term"] = int(self._clock.now().timestamp())
+            await self._state.driver.propose("shards.revive", fields)
             text = f"the shards {stranded} have lost their majority, and each goes on from one node"
             log.warn("shards", f"{text}. That node logs those of which it has no replica, and which start empty.")
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
-from pynori.cluster.model import topology
+from pynori.cluster.model import shard_table, topology
 from pynori.cluster.model.shard_table import held_by
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
@@ -86,6 +86,7 @@ class Hosting:
         self._founders: list[tuple[int, ...]] = [()] * self.shard_count
         self._replicas: list[tuple[int, ...]] = [()] * self.shard_count
         self._read(() if self.is_outdated else around.table.started)
+        self._histories = shard_table.histories(around.table.started)  # they change only with a new host
         self._peers: dict[int, str] = {}
         self._alive: dict[int, bool] = {}
         self._was_used = not self.is_outdated and around.table.layout is not None
@@ -184,7 +185,8 @@ class Hosting:
         return has_changed
 
     def _placement(self) -> Placement:
-        return Placement(tuple(self._founders), tuple(self._replicas), frozenset(self._around.table.nodes))
+        table = self._around.table
+        return Placement(tuple(self._founders), tuple(self._replicas), frozenset(table.nodes), table.least_term)
 
     def look(self) -> None:
         """Tell the host where the other nodes are, which of them live, and whether this node's files are old."""
@@ -206,7 +208,7 @@ class Hosting:
             self._is_upgraded = True
             self.host.upgrade_format()
         all_read_marks = state.knows_all_levels() and not state.nodes_below(IDENTITY_LEVEL)
-        self.host.identify(state.topology_id, all_read_marks or state.used_level >= IDENTITY_LEVEL)
+        self.host.identify(state.topology_id, all_read_marks or state.used_level >= IDENTITY_LEVEL, self._histories)
         drained = topology.drained(state.topology)
         # With another node down or drained, some shard may have no other replica that can lead.
         is_drained = drained == [state.node_tag] and bool(others) and all(self._alive[id] for id in others)

@@ -36,7 +36,7 @@ from pynori.server.kv import snapshot_files
 from pynori.server.kv.hosting import IDENTITY_LEVEL, Hosting, Surroundings
 from pynori.server.kv.snapshot_files import ALL, SUFFIX, Reader, Summary, Writer, scope_of
 from pynori.server.kv.transfers import check_shard
-from pynori.server.kv.upgrade import upgrade
+from pynori.server.kv.upgrade import is_upgraded, upgrade
 from pynori.server.kv.waiting import Outcome
 from pynori.server.tasks.backups.definition import LOCAL, Configuration, Places
 
@@ -210,10 +210,7 @@ class Snapshots:
                 while sizes := await job.do(_sizes_of_some, pieces):  # a damaged file must change nothing
                     size_bytes += sum(sizes)
                     progress(0, len(shards))
-                if reader.summary.shards_format > 1:
-                    await upgrade(around.state)
-                if reader.summary.cluster != around.state.topology_id and await around.state.supports(IDENTITY_LEVEL):
-                    await self._leave_foreign_terms(shards, reader.summary.made_at)
+                await self._prepare(reader.summary, shards, is_whole=shard is None and reader.summary.is_whole)
                 parts = _Parts(job, reader)
                 for done, each in enumerate(shards):
                     await self._replace(each, parts, done)
@@ -242,13 +239,23 @@ class Snapshots:
                 if await anext(parts, None):
                     raise AlreadyExists(f"shard {shard} has keys. To overwrite them, use --replace or 'Replace'.")
 
-    async def _leave_foreign_terms(self, shards: list[int], made_at: datetime) -> None:
+    async def _prepare(self, summary: Summary, shards: list[int], is_whole: bool) -> None:
+        """Do what a restore needs beforehand, as far as the versions of the nodes allow."""
+        state = self._around.state
+        if summary.shards_format > 1 or await state.supports(IDENTITY_LEVEL):
+            await upgrade(state)
+            if summary.cluster != state.topology_id:
+                await self._leave_foreign_terms(shards, summary.made_at, is_whole)
+
+    async def _leave_foreign_terms(self, shards: list[int], made_at: datetime, is_whole: bool) -> None:
         """Make sure that no version of the snapshot's cluster is also one here, and so satisfies a condition.
 
         That cluster may have gone on after the snapshot, and may itself have been restored. The time in seconds is
-        above its terms in either case.
+        above its terms in either case. It may also have used further shards, so with `is_whole` all begin there.
         """
         host, least_term = self._hosting().host, int(max(self._around.clock.now(), made_at).timestamp())
+        if is_whole:
+            await self._around.state.driver.propose("shards.raise_terms", {"least_term": least_term})
         outcomes = [Outcome[None]() for _ in shards]
         for shard, outcome in zip(shards, outcomes, strict=True):
             host.raise_term(shard, least_term, outcome, limits.KV_TIMEOUT_MS_MAX)
@@ -257,7 +264,7 @@ class Snapshots:
 
     async def _replace(self, shard: int, parts: _Parts, done: int) -> None:
         requests: Outcome[Callable[[bytes | None], None] | None] = Outcome()  # None: it is done
-        self._hosting().host.keys.restore(shard, requests, requests)
+        self._hosting().host.keys.restore(shard, requests, requests, forgets=is_upgraded(self._around.state))
         try:
             while give := await requests.next():
                 give(await parts.next_of(shard))

@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import shard_table, topology
-from pynori.cluster.model.shard_table import FAILED, LAYOUT, LOST, NODES, PLAN, SHARD, Value
+from pynori.cluster.model.shard_table import FAILED, LAYOUT, LEAST_TERM, LOST, NODES, PLAN, SHARD, Value
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.cluster_state import Listeners
 
@@ -68,6 +68,10 @@ class ShardTable:
     def cluster_id(self) -> str:
         """Empty until the first use, before which a node may still join another cluster and take its clients along."""
         return "" if self.layout is None else str(self._table["identity"]["topology_id"])
+
+    @property
+    def least_term(self) -> int:
+        return int(self._table.get(LEAST_TERM, 0))
 
     def planned(self, shard: int) -> list[int]:
         assert self.plan is not None

@@ -32,7 +32,7 @@ async def upgrade(state: ClusterState) -> None:
         await state.driver.propose("shards.upgrade", {})
         return
     if older := state.nodes_below(levels.LEVEL):
-        cause = f"node {', '.join(older)} runs an older version. Upgrade it first."
+        cause = f"node {', '.join(map(state.naming.names.name_of, older))} runs an older version. Upgrade it first."
     else:
         cause = "a node has not told its version. Start it, or remove it from the cluster."
     raise UpgradeRequired(f"the first use of namespaces needs version 0.3.0 on every node, but {cause}")

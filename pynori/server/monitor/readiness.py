@@ -78,10 +78,12 @@ def _shards(monitor: Monitor) -> Facts | None:
         return None
     layout = table.get(shard_table.LAYOUT)
     schedules = [each for each in table.get(shard_table.SCHEDULES, {}).values() if not each["task"].get("Disabled")]
+    is_served = any(member["address"] for member in members.values())
+    is_failing = any(each["status"].get("Error") or not is_served for each in schedules)
     return {
         "NodeCount": len(members),
         "ReplicationFactor": monitor.settings.replication_factor if layout is None else layout["factor"],
-        "Backup": _backup(bool(schedules), any(each["status"].get("Error") for each in schedules)),
+        "Backup": _backup(bool(schedules), is_failing),
     }
 
 

@@ -89,7 +89,7 @@ MUTANTS = {
         "pynori.shards.watches", "self._add_feed(shard, 0)", "self._add_feed(shard, 3)"
     ),
     "a snapshot leaves the keys of leases out": one(
-        "pynori.shards.parts", "if lease and (namespace, lease) not in live_leases:", "lease"
+        "pynori.shards.parts", "if lease and (namespace, lease) not in live_leases:", "if lease:"
     ),
 }
 

@@ -10,6 +10,7 @@ import pytest
 from pynori.backup.destinations import Folder
 from pynori.errors import HistoryGone, NodesNotReachable, OperationFailed, Unavailable, VersionMismatch
 from pynori.kv import aconnect
+from pynori.rpc.names import fencing_token
 from pynori.shards.tokens import Tokens
 from tests.system.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run, settled
 from tests.system.scenarios.scenario import Refused
@@ -60,6 +61,55 @@ def test_fencing_tokens_rise_from_a_cluster_to_the_one_that_is_restored_from_it(
         assert tokens == sorted(set(tokens)) and tokens[-1] < 2**53
 
     run(tmp_path, steps)
+
+
+def test_shards_that_the_snapshot_lacks_do_not_repeat_the_versions_of_the_original(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        original, folder = await cluster.add(), Folder(tmp_path / "snapshots")
+        await original.put({b"other": b""})
+        await original.kv.snapshots.take(folder, None, None)
+        versions = [await put(original, b"later") for _ in range(3)]
+        assert len(original.kv.table.started) == 2
+        restored, *others = await cluster.of(3)
+        await restored.kv.snapshots.restore(folder, "", None, None, may_replace=False)
+        assert len(restored.kv.table.started) == 1
+        assert fencing_token(*await put(others[0], b"new")) > fencing_token(*versions[-1])
+
+    run(tmp_path, steps)
+
+
+def test_a_write_that_a_restore_has_undone_can_be_repeated(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        node, folder = await cluster.add(), Folder(tmp_path / "snapshots")
+        await node.kv.snapshots.take(folder, None, None)
+        undone = await put(node, b"paid", idempotency_key=b"message")
+        await node.kv.snapshots.restore(folder, "", None, None, may_replace=True)
+        repeated = await put(node, b"paid", idempotency_key=b"message")
+        assert repeated > undone and await node.get([b"cfg"]) == {b"cfg": b"paid"}
+        assert await put(node, b"paid", idempotency_key=b"message") == repeated
+
+    run(tmp_path, steps)
+
+
+def test_a_shard_that_starts_empty_refuses_old_positions_and_gives_higher_tokens(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        first, _, lost = await cluster.of(3)
+        await put(first, b"")
+        await first.operate("transfer", Shard=0, Replicas=["n3"])
+        versions = [await put(first, b"old") for _ in range(3)]
+        token = (await outcome_of(lambda done: first.kv.store.scan(b"", done, 30_000))).resume
+        hosting = first.kv.hosting()
+        await cluster.stop(lost)
+        await first.ask("DELETE", "/admin/cluster/node?nodeTag=n3&force=true")
+        await until(lambda: first.kv.ready_host(needs_upgrade=False) not in (None, hosting.host))
+        later = [await put(first, b"new") for _ in range(versions[-1][1])]
+        assert fencing_token(*later[0]) > fencing_token(*versions[-1])
+        term, index = versions[-1]
+        for start in ({"resume": token}, {"after_index": index, "after_term": term}):
+            with pytest.raises(HistoryGone):
+                await outcome_of(lambda done, start=start: first.kv.store.watch(b"cfg", done, **start))
+
+    run(tmp_path, steps, total_shards=1, replication_factor=1)
 
 
 def test_tokens_name_no_cluster_while_an_older_node_may_get_them() -> None:
