@@ -53,7 +53,7 @@ class AsyncLease:
             sent_at = now()
             request = LeaseRequest(self._namespace, 0, ttl_ms(self._ttl_s))
             self.id = (await call_for_lease(self._router, methods.GRANT_LEASE, request, self._router.timeout_s)).lease
-            self._renewal = Renewal(self._renew, self._ttl_s, sent_at)
+            self._renewal = Renewal(self._router, self._renew, self._ttl_s, sent_at)
         return self
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -69,6 +69,9 @@ class AsyncLease:
         renewal, self._renewal = self._renewal, None
         if renewal is None:
             raise InvalidArgument("the lease is not granted, or is already revoked")
+        await self._router.release(self._revoke(renewal))
+
+    async def _revoke(self, renewal: Renewal) -> None:
         was_held = renewal.is_held
         await renewal.stop()
         with suppress(Unavailable, RequestTimeout):

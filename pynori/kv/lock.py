@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 
 from pynori_core.rpc import now
@@ -36,7 +35,6 @@ class AsyncLock:
         self._timeout_s = timeout_s
         self._is_in_use = False
         self._holding: tuple[QueuedLock | PolledLock, Renewal] | None = None
-        self._release: asyncio.Task[bool] | None = None
 
     @property
     def held(self) -> bool:
@@ -77,7 +75,7 @@ class AsyncLock:
         if grant is None:
             return False
         self.token = grant.token
-        self._holding = (protocol, Renewal(protocol.renew, self._claim.ttl_s, grant.renewed_at))
+        self._holding = (protocol, Renewal(self._router, protocol.renew, self._claim.ttl_s, grant.renewed_at))
         return True
 
     async def release(self) -> None:
@@ -88,10 +86,7 @@ class AsyncLock:
         was_held = renewal.is_held
         self._holding = None
         self._is_in_use = False
-        # Waiters must get the lock even if the caller is cancelled now.
-        self._release = asyncio.create_task(self._give_up(protocol, renewal))
-        self._release.add_done_callback(lambda task: task.cancelled() or task.exception())
-        if not (await asyncio.shield(self._release) and was_held):
+        if not (await self._router.release(self._give_up(protocol, renewal)) and was_held):
             raise LockLost(f"the lock {self._name} was lost before its release, so another holder may have had it")
 
     async def _give_up(self, protocol: QueuedLock | PolledLock, renewal: Renewal) -> bool:

@@ -13,6 +13,7 @@ from pynori_core.rpc import now
 
 from pynori import limits
 from pynori.errors import PynoriError, RequestTimeout, Unavailable
+from pynori.kv.routing import Router
 
 RENEWALS_PER_TTL = 3
 
@@ -20,12 +21,14 @@ RENEWALS_PER_TTL = 3
 class Renewal:
     """Calls `renew` with a timeout in seconds, from now until `stop` or until that fails for good."""
 
-    def __init__(self, renew: Callable[[float], Awaitable[object]], ttl_s: float, renewed_at: float) -> None:
+    def __init__(
+        self, router: Router, renew: Callable[[float], Awaitable[object]], ttl_s: float, renewed_at: float
+    ) -> None:
         self._renew = renew
         self._ttl_s = ttl_s
         self._held_until = renewed_at + ttl_s
         self._stopped = asyncio.Event()
-        self._task = asyncio.create_task(self._run())
+        self._task = router.start_renewal(self._run())
 
     @property
     def is_held(self) -> bool:
@@ -35,7 +38,7 @@ class Renewal:
         """Return when no renewal is in flight any more. From then on, nothing counts as held."""
         self._stopped.set()
         try:
-            await asyncio.shield(self._task)
+            await asyncio.wait([self._task])
         finally:
             self._held_until = 0.0
 

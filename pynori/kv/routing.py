@@ -11,8 +11,9 @@ from __future__ import annotations
 import asyncio
 import itertools
 import threading
-from collections.abc import Sequence
+from collections.abc import Coroutine, Sequence
 from contextlib import suppress
+from typing import Any, TypeVar
 
 from pynori_core.rpc import shard_of
 
@@ -29,6 +30,8 @@ from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.rand import SystemRand
 
 DOUBTFUL_ROLES = ("suspect", "failed")
+_RELEASE_WAIT_S = 1.0
+T = TypeVar("T")
 
 
 class Node:
@@ -51,6 +54,8 @@ class Router:
         self.is_closed = False
         # Waiters keep calls open, and must leave room on a connection for the holder's renewals and its release.
         self.lock_slots = asyncio.Semaphore(limits.RPC_CALLS_MAX // 2)
+        self._renewals: set[asyncio.Task[Any]] = set()
+        self._releases: set[asyncio.Task[Any]] = set()
         self._cluster_id = ""
         self._tls = tls
         self._seeds = seeds
@@ -76,12 +81,24 @@ class Router:
         await asyncio.wait(dialing, timeout=limits.RPC_CLIENT_PREPARE_MS / 1_000)
 
     async def close(self) -> None:
+        if self._releases:
+            await asyncio.wait(self._releases, timeout=_RELEASE_WAIT_S)
         self.is_closed = True
+        for renewal in self._renewals:
+            renewal.cancel()
         for node in self._nodes.values():
             node.channel.close()
         if self._follower is not None:
             self._follower.cancel()
-            await asyncio.wait([self._follower])
+            await asyncio.wait([self._follower, *self._renewals])
+
+    def start_renewal(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        """Run the renewals of a lock or a lease, until the client is closed."""
+        return _start(work, self._renewals)
+
+    async def release(self, work: Coroutine[Any, Any, T]) -> T:
+        """Give up a lock or a lease. That goes on if the caller is cancelled, and `close` waits a moment for it."""
+        return await asyncio.shield(_start(work, self._releases))
 
     def idempotency_key(self) -> str:
         """Return a new idempotency key. Any thread may call this."""
@@ -204,6 +221,14 @@ class Router:
         self._leaders = [
             next((listed.get(each.node_id) for each in shard.replicas if each.leader), None) for shard in view.shards
         ]
+
+
+def _start(work: Coroutine[Any, Any, T], running: set[asyncio.Task[Any]]) -> asyncio.Task[T]:
+    task = asyncio.create_task(work)
+    running.add(task)
+    task.add_done_callback(running.discard)
+    task.add_done_callback(lambda task: task.cancelled() or task.exception())  # nobody need wait for it
+    return task
 
 
 async def _first_response(

@@ -254,7 +254,7 @@ class KeyMachine:
                 return self._position(group, decoded)
 
     def _position(self, group: Group, query: PositionQuery) -> bytes:
-        if query.term and self._engine.term_at(group, query.index) not in (-1, query.term):
+        if query.term and query.index and self._engine.term_at(group, query.index) not in (-1, query.term):
             raise HistoryGone(
                 f"shard {group.shard} has never had the version {query.term}-{query.index}. It may be from before a"
                 " restore or a loss of data. Read the keys again, and watch from there."

@@ -166,9 +166,9 @@ class Namespaces:
             arguments.check_transaction(transaction)
             shard = self._shard_of(transaction)
             if transaction.idempotency_key:
-                written = sorted([*(put.key for put in transaction.puts), *transaction.deletes])
-                only_deletes = not transaction.puts  # as among hashed keys, a delete does not repeat a put
-                transaction = _with_scope(transaction, (written, sorted(set(transaction.prefixes)), only_deletes))
+                put_keys = [put.key for put in transaction.puts]
+                written = [sorted(set(keys)) for keys in (put_keys, transaction.deletes, transaction.prefixes)]
+                transaction = _with_scope(transaction, written)
         except PynoriError as error:
             done(error)
             return

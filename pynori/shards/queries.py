@@ -101,7 +101,9 @@ class Reader:
         size_bytes = limits.RPC_RESPONSE_SIZE_BYTES
         outcome_of = partial(self._outcome, query.namespace)
         with closing(self._rows(table, query)) as cursor:
-            page = encode_entries(cursor, len(table), query.count, size_bytes, query.keys_only, outcome_of)
+            page = encode_entries(
+                cursor, len(table), query.count, size_bytes, query.keys_only, self._is_stale, outcome_of
+            )
         return None if page is None else encode((self._group.applied, *page))
 
     def _rows(self, table: bytes, query: ScanQuery | ListQuery) -> Cursor:

@@ -156,6 +156,21 @@ def test_a_release_that_is_cancelled_still_frees_the_lock(node: Node, prefix: by
     asyncio.run(main())
 
 
+def test_a_client_that_closes_finishes_its_releases_and_ends_its_renewals(node: Node, space: Namespace) -> None:
+    async def main() -> None:
+        async with pynori.kv.aconnect(node.address, timeout=WAIT_SECONDS) as kv:
+            same = kv.namespace(space.name)
+            revoked, kept = await same.lease(ttl=600), await same.lease(ttl=600)
+            await same.transaction().put("revoked", "", lease=revoked).put("kept", "", lease=kept).commit()
+            revocation = asyncio.create_task(revoked.revoke())
+            await asyncio.sleep(0)
+            revocation.cancel()
+        await until(lambda: len(asyncio.all_tasks()) == 1)
+
+    asyncio.run(main())
+    wait_until(lambda: [entry.key for entry in space.scan()] == [b"kept"])
+
+
 def test_asyncio(node: Node, space: Namespace) -> None:
     async def main() -> None:
         async with pynori.kv.aconnect(node.address, timeout=WAIT_SECONDS) as kv:

@@ -80,6 +80,8 @@ def test_a_repetition_may_list_its_keys_in_another_order(space: Space) -> None:
     again = space.transact((b"n", b"2"), (b"m", b"2"), once=b"payout", deletes=[b"y", b"x"], prefixes=[b"q", b"p"])
     assert again == first and space.contents() == {b"m": b"1", b"n": b"1"}
     assert space.transact(once=b"payout", deletes=[b"m", b"n", b"x", b"y"], prefixes=[b"p", b"q"]).number == 2
+    swapped = space.transact((b"x", b""), (b"y", b""), once=b"payout", deletes=[b"m", b"n"], prefixes=[b"p", b"q"])
+    assert swapped.index > first.index
 
 
 def test_a_key_that_is_put_again_before_the_sweep_is_reported_as_expired_first() -> None:
@@ -182,10 +184,24 @@ def test_a_list_waits_for_the_deletion_of_many_expired_keys_instead_of_passing_o
     for start in range(0, 21_000, 1_000):
         space.transact(*[(b"a%05d" % number, b"", 0, lease) for number in range(start, start + 1_000)])
     space.transact((b"b", b""))
+    parts = export(cluster, 0, 0)
+    assert namespace_items_of(parts[1]) == [] and sum(map(len, map(namespace_items_of, parts))) == 21_002
     revoked = space.run("revoke_lease", space.name, lease)
+    stale = space.run("encode_page", ListQuery(space.name, b"", None, 1, False), timeout_ms=0, stale=True)
+    assert stale.entries and cluster.hosts[1].status()[0].applied == revoked.index
     page = space.run("encode_page", ListQuery(space.name, b"", None, 1, False), timeout_ms=0, stale=False)
     assert [entry.key for entry in schema_of(ScanResponse).decode(page.entries).entries] == [b"b"]
     assert cluster.hosts[1].status()[0].applied == revoked.index + 1
+
+
+def test_a_page_without_values_ends_when_it_has_read_too_much() -> None:
+    space = Space(Simulation(1, nodes=1))
+    for number in range(70):
+        space.transact((b"%02d" % number, bytes(1 << 20)))
+    encoded = space.run("encode_page", ListQuery(space.name, b"", None, 100, True), timeout_ms=0, stale=False)
+    page = space.run("scan", space.name, b"", keys_only=True)
+    counts = [len(page.items), len(schema_of(ScanResponse).decode(encoded.entries).entries)]
+    assert page.more and encoded.more and all(63 <= count <= 65 for count in counts)
 
 
 def test_the_keys_of_a_deleted_prefix_count_towards_the_size_of_the_log() -> None:

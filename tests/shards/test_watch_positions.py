@@ -50,6 +50,7 @@ def test_a_version_of_another_history_starts_no_watch() -> None:
     cluster.call(cluster.hosts[1].raise_term, 0, 10_000)
     first, second = (cluster.call(cluster.hosts[1].keys.put, key, b"1") for key in (b"a", b"b"))
     assert watched(cluster, b"c", after_index=first.index, after_term=first.term) == [b"next"]
+    assert watched(cluster, b"d", after_index=0, after_term=1) == [b"next"]
     assert watched(cluster, b"c", after_index=first.index, after_term=1) == [HistoryGone]
     truncate(cluster)
     assert watched(cluster, b"a", after_index=second.index, after_term=1) == [HistoryGone]

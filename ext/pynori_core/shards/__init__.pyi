@@ -181,6 +181,7 @@ def encode_entries(
     count_max: int,
     size_max: int,
     keys_only: bool,
+    is_stale: bool,
     outcome_of: Callable[[bytes], bytes | None],
 ) -> tuple[bytes, bool] | None: ...
 

@@ -23,12 +23,12 @@ cdef enum:
     SKIPPED_MAX = 10000             # expired keys that a page passes over; with more, it waits until they are deleted
 
 
-def encode_entries(rows, size_t key_at, size_t count_max, size_t size_max, bint keys_only, outcome_of):
+def encode_entries(rows, size_t key_at, size_t count_max, size_t size_max, bint keys_only, bint is_stale, outcome_of):
     """Return the encoded entries of a scan's rows, and whether more follow.
 
     `key_at` is where the key begins in the name of a row. `outcome_of` gets each record that may expire or was
     restored, and returns the outcome of reading it. If that is None, or if too many keys have expired, the result
-    is None, and the query must be repeated after a further entry.
+    is None, and the query must be repeated after a further entry. A stale read cannot wait for one.
     """
     cdef Output entries
     cdef bytes name, record
@@ -48,10 +48,8 @@ def encode_entries(rows, size_t key_at, size_t count_max, size_t size_max, bint 
                     return None
                 if bytes_of(record)[0]:  # it has expired
                     skipped += 1
-                    if skipped > SKIPPED_MAX or (read_size > READ_SIZE_MAX and not count):
+                    if not is_stale and (skipped > SKIPPED_MAX or read_size > READ_SIZE_MAX):
                         return None
-                    if read_size > READ_SIZE_MAX:
-                        return take_entries(&entries), True
                     continue
                 head = bytes_of(record) + 1
             key_size = len(name) - key_at

@@ -39,6 +39,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     is_whole: bool  # of all shards; those that it does not list were empty
     tries: dict[int, int]  # by shard, the try that is whole
     key_mark: str
+    highest_term: int = 0  # of its shards; earlier versions do not tell it
 
     def has(self, shard: int) -> bool:
         return self.is_whole or shard in self.tries

@@ -11,7 +11,6 @@ import contextlib
 from collections.abc import AsyncGenerator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
-from datetime import datetime
 from itertools import islice
 from pathlib import Path
 from typing import Any, TypeVar
@@ -34,6 +33,7 @@ from pynori.runtime.extras import require_extra
 from pynori.security.keys import Key
 from pynori.server.kv import snapshot_files
 from pynori.server.kv.hosting import IDENTITY_LEVEL, Hosting, Surroundings
+from pynori.server.kv.reports import members_of
 from pynori.server.kv.snapshot_files import ALL, SUFFIX, Reader, Summary, Writer, scope_of
 from pynori.server.kv.transfers import check_shard
 from pynori.server.kv.upgrade import is_upgraded, upgrade
@@ -146,6 +146,7 @@ class Snapshots:
                 summary = Summary(
                     made_at=began, cluster=around.state.topology_id, shard_count=around.shard_count,
                     is_whole=shard is None, tries=tries, key_mark=mark_of(key), shards_format=writer.format,
+                    highest_term=await self._highest_term(shards),
                 )  # fmt: skip
                 await job.do(writer.finish, summary)
             except BaseException as error:
@@ -154,6 +155,12 @@ class Snapshots:
         made = Made(destination.address_of(name), len(shards), writer.size_bytes)
         log.info("snapshots", f"{made.address} has {made.shards} shards in {made.size_bytes:,} bytes")
         return made
+
+    async def _highest_term(self, shards: list[int]) -> int:
+        host = self._hosting().host
+        used = filter(self._around.table.started.__contains__, shards)
+        members = await asyncio.gather(*(members_of(host, shard) for shard in used))
+        return max((of_shard.term for of_shard in members), default=0)
 
     async def _export(self, job: _Job, writer: Writer, shard: int) -> int:
         """Returns the number of the try that is whole."""
@@ -245,15 +252,18 @@ class Snapshots:
         if summary.shards_format > 1 or await state.supports(IDENTITY_LEVEL):
             await upgrade(state)
             if summary.cluster != state.topology_id:
-                await self._leave_foreign_terms(shards, summary.made_at, is_whole)
+                await self._leave_foreign_terms(shards, summary, is_whole)
 
-    async def _leave_foreign_terms(self, shards: list[int], made_at: datetime, is_whole: bool) -> None:
+    async def _leave_foreign_terms(self, shards: list[int], summary: Summary, is_whole: bool) -> None:
         """Make sure that no version of the snapshot's cluster is also one here, and so satisfies a condition.
 
         That cluster may have gone on after the snapshot, and may itself have been restored. The time in seconds is
-        above its terms in either case. It may also have used further shards, so with `is_whole` all begin there.
+        above its terms in either case, if they are not ahead of the clock, as after repeated jumps; the new terms then
+        keep that lead. It may also have used further shards, so with `is_whole` all begin there.
         """
-        host, least_term = self._hosting().host, int(max(self._around.clock.now(), made_at).timestamp())
+        host = self._hosting().host
+        lead = max(0, summary.highest_term + 1 - int(summary.made_at.timestamp()))
+        least_term = int(max(self._around.clock.now(), summary.made_at).timestamp()) + lead
         if is_whole:
             await self._around.state.driver.propose("shards.raise_terms", {"least_term": least_term})
         outcomes = [Outcome[None]() for _ in shards]

@@ -9,7 +9,7 @@ import pytest
 
 from pynori.backup.destinations import Folder
 from pynori.errors import HistoryGone, NodesNotReachable, OperationFailed, Unavailable, VersionMismatch
-from pynori.kv import aconnect
+from pynori.kv import aconnect, shard_of
 from pynori.rpc.names import fencing_token
 from pynori.shards.tokens import Tokens
 from tests.system.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run, settled
@@ -45,7 +45,10 @@ def test_versions_and_tokens_do_not_carry_over_to_a_restored_cluster(tmp_path: P
     run(tmp_path, steps)
 
 
-def test_fencing_tokens_rise_from_a_cluster_to_the_one_that_is_restored_from_it(tmp_path: Path) -> None:
+@pytest.mark.parametrize("least_term", [1, 5 * 10**9], ids=["first term", "ahead of the clock"])
+def test_fencing_tokens_rise_from_a_cluster_to_the_one_that_is_restored_from_it(
+    tmp_path: Path, least_term: int
+) -> None:
     async def token_at(node: Node) -> int:
         async with aconnect(f"127.0.0.1:{node.rpc_port}", timeout=30) as client, client.lock("lock") as lock:
             return lock.token
@@ -53,6 +56,8 @@ def test_fencing_tokens_rise_from_a_cluster_to_the_one_that_is_restored_from_it(
     async def steps(cluster: Cluster) -> None:
         original, folder = await cluster.add(), Folder(tmp_path / "snapshots")
         await original.put(KEYS)
+        host = original.kv.hosting().host
+        await outcome_of(lambda done: host.raise_term(shard_of("lock", 16), least_term, done, 30_000))
         await original.kv.snapshots.take(folder, None, None)
         tokens = [await token_at(original) for _ in range(10)]
         restored = await cluster.add()

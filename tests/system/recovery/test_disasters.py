@@ -10,11 +10,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+import pynori.kv
 from pynori.cli.main import cli
 from pynori.cluster.model.records import group_id
 from pynori.cluster.model.shard_table import is_stranded
 from pynori.config import Settings
-from pynori.errors import Forbidden
+from pynori.errors import Forbidden, HistoryGone
 from pynori.kv.values import shard_of
 from pynori.replication.outgoing import INTERNAL
 from pynori.server.server import Server
@@ -93,6 +94,8 @@ def test_a_lost_node_is_replaced_and_then_the_majority_is_lost(tmp_path: Path) -
         shards_are_on(scenario, 3)
 
         scenario.create(1, "Elsewhere", 1, ["B"])
+        with pynori.kv.connect(scenario.rpc_address(1), timeout=WAIT_S) as kv:
+            _, resume_token = kv.get_with_token(b"key-0")
         held = scenario.ask(1, "PUT", "/databases/Shop/cmpxchg?key=k&index=0", {"Object": 1})
         scenario.kill(1)
         wait_until(lambda: scenario.cluster(2)["Leader"] in ("B", "C"), WAIT_S)
@@ -106,6 +109,11 @@ def test_a_lost_node_is_replaced_and_then_the_majority_is_lost(tmp_path: Path) -
         has_orders(scenario, 1)
         assert scenario.get_all([1], KEYS) == KEYS
         scenario.put_all([1], {b"later": b"1"})
+        with pynori.kv.connect(scenario.rpc_address(1), timeout=WAIT_S) as kv:
+            with pytest.raises(HistoryGone, match="lost its majority"):
+                kv.watch(b"key-0", resume_token=resume_token)
+            with kv.lock("lock") as lock:
+                assert lock.token > 10**15
         changed = scenario.ask(1, "PUT", f"/databases/Shop/cmpxchg?key=k&index={held['Index']}", {"Object": 2})
         assert changed["Successful"] and changed["Index"] > unseen["Index"]
         scenario.expect_rejection("a database without files", lambda: scenario.get(1, "Elsewhere", "a"), "missing")
