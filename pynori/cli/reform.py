@@ -99,6 +99,7 @@ def _planned(directory: Path, others: tuple[Path, ...]) -> Iterator[tuple[Store,
     """Hold the data directory of a stopped node, and give its store with the plan for a cluster of one."""
     from pynori.cluster.consensus.store import Store
     from pynori.cluster.state.reforming import plan_reformation
+    from pynori.runtime.clock import SystemClock
     from pynori.server.process.data_directory import DataDirectory
 
     for path in (directory, *others):
@@ -113,7 +114,8 @@ def _planned(directory: Path, others: tuple[Path, ...]) -> Iterator[tuple[Store,
         held = DataDirectory.acquire(directory)
         try:
             with closing(Store.open(held.system, key_of(held.system))) as store:
-                yield store, plan_reformation(store)
+                # With the time as the term, fencing tokens keep rising although indexes may be given again.
+                yield store, plan_reformation(store, least_term=int(SystemClock().now().timestamp()))
         finally:
             held.release()
 
@@ -140,7 +142,6 @@ def _responds(url: str, topology_id: str) -> bool:
 
 async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reformation, writes: bool) -> list[int]:
     """Returns the shards of which no replica is left."""
-    from pynori.runtime.clock import SystemClock
     from pynori.server.kv.hosting import folder_of, forget_old_copy
     from pynori.server.process.data_directory import SHARDS
     from pynori.shards.disk import LsmDisk
@@ -165,8 +166,7 @@ async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reform
             elif writes and (newest := reaches.index(max(reaches))):
                 copy_replica(disks[newest], disks[0], shard)
         if writes:
-            # With the time as the term, fencing tokens keep rising although indexes may be given again.
-            make_only_voter(disks[0], plan.node_id, plan.started, int(SystemClock().now().timestamp()))
+            make_only_voter(disks[0], plan.node_id, plan.started, plan.least_term)
             forget_old_copy(own.parent)
     return lost
 

@@ -8,7 +8,7 @@ share it are looked at once. No group needs a timer of its own for that.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 
 from pynori_core.base import DiskError, EngineError, Poisoned, UnknownOutcome
 from pynori_core.shards import IS_EAGER, IS_LOW, IS_STALLED, IS_UNFIT, Call, Follower, Group, Peer
@@ -41,13 +41,13 @@ _SWEEP_S_MAX = 1.0  # a longer gap between sweeps is blamed on this process, not
 class Control(Callbacks):
     """Connects the parts of a host. `Callbacks` documents the methods that the engine calls."""
 
-    def start(self, node: Node) -> None:
+    def start(self, node: Node, earlier_shards: Mapping[int, int]) -> None:
         self.node, self._engine = node, node.engine
         self.replicas = replicas = Replicas(node)
         self.routing = routing = Routing(node)
         self.roles = roles = Roles(node, replicas, routing)
         self.snapshots = Snapshots(node, replicas, roles)
-        self.recovery = RecoveryGuards(node, replicas, roles)
+        self.recovery = RecoveryGuards(node, replicas, roles, earlier_shards)
         self.elections = Elections(node, replicas, routing, roles, self.recovery, self.snapshots)
         self.moves = Moves(node, replicas, roles, self.snapshots)
         self.deadlines = Deadlines(node)

@@ -28,11 +28,12 @@ class Host:
     def __init__(
         self, node_id: int, placement: Placement, disk: Disk, network: Network, loop: Scheduler, rand: Rand,
         wall_ms: Callable[[], int | None], options: HostOptions | None = None, machine: Machine | None = None,
+        earlier_shards: Mapping[int, int] | None = None,
     ) -> None:  # fmt: skip
         """`wall_ms` returns the time of day: 0 while the clock is not trusted, and None until that is known.
 
-        `machine` replaces the state machine that `keys` needs. Raises CannotStart for the files of another node, and
-        errors of the disk.
+        `machine` replaces the state machine that `keys` needs. `earlier_shards` has the terms of the shards that were
+        in use before this process began; only those can have been lost.
 
         Raises: CannotStart for the files of another node, and errors of the disk.
         """
@@ -47,7 +48,7 @@ class Host:
         )
         self.engine = node.engine
         machine.attach(node.engine, disk, loop)
-        control.start(node)
+        control.start(node, earlier_shards or {})
         control.on_leaders = lambda: self.on_leaders()
         control.elections.on_unfounded = lambda shard: self.on_unfounded(shard)
         self.keys = Keys(node, control.used, control.watches)
@@ -117,7 +118,7 @@ class Host:
 
     def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int] | None = None) -> None:
         """Refuse the resume tokens of other clusters and of earlier histories of shards, as `Tokens.identify` says."""
-        self._control.watches.tokens.identify(cluster_id, marks_tokens, histories)
+        self._control.watches.identify(cluster_id, marks_tokens, histories or {})
 
     def catch_up_with(self, catch_up: Callable[[Then], object]) -> None:
         """Give the function that calls back once `place` has been told all that the cluster had agreed on before."""
@@ -131,10 +132,6 @@ class Host:
         """Have errors call the nodes by these names, instead of their raft ids."""
         self._node.name_of = name_of
 
-    def know_earlier_shards(self, terms: dict[int, int]) -> None:
-        """Give the terms of the shards that were in use before this process began. Only those can have been lost."""
-        self._control.recovery.earlier_shards = terms
-
     def doubt(self, wait_ms: float | None) -> None:
         """Start the recovery guards, because the files may be an old copy.
 
@@ -144,8 +141,14 @@ class Host:
         self._control.recovery.begin(wait_ms)
         self._control.flags_changed()
 
-    def resume_voting(self) -> None:
-        self._control.recovery.end()
+    def shards_at_risk(self) -> list[int]:
+        """Return the shards that may lose writes by `resume_voting`."""
+        return self._control.recovery.at_risk()
+
+    def resume_voting(self, least_term: int = 0) -> None:
+        """Lift the recovery guards. The shards at risk skip to `least_term`."""
+        if not self._control.is_closed:
+            self._control.recovery.end(least_term)
 
     def hand_over(self, is_leaving: bool = True) -> None:
         """Give all leads away, and take none any more; with False, take them again."""

@@ -38,7 +38,7 @@ RECOVERY_KEY = b"doubt"  # in the node's store while its files are known to be o
 class RecoveryGuards:
     """The guards of one node, by shard."""
 
-    def __init__(self, node: Node, replicas: Replicas, roles: Roles) -> None:
+    def __init__(self, node: Node, replicas: Replicas, roles: Roles, earlier_shards: Mapping[int, int]) -> None:
         self._node = node
         self._engine = node.engine
         self._replicas = replicas
@@ -47,7 +47,7 @@ class RecoveryGuards:
         self.is_stored = node.disk.get(NODE_STORE, RECOVERY_KEY) is not None
         # The known term of each shard that was in use before this process began. For any other shard, an empty log
         # means that the replica is new, not that it was lost.
-        self.earlier_shards: Mapping[int, int] = {}
+        self._earlier_shards = earlier_shards
         self._question = 0  # identifies the current round of questions, so that late reports are ignored
         self._lost_at: dict[int, set[int]] = {}  # by shard, the other nodes that have lost their replicas
         self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not reported on
@@ -73,12 +73,18 @@ class RecoveryGuards:
             self._roles.silence(group)
         self.sweep()
 
-    def end(self) -> None:
-        """Lift the guards without waiting for more reports.
+    def at_risk(self) -> list[int]:
+        """Return the shards in which this node has certainly forgotten entries, which no running node may have."""
+        running = [peer.id for peer in self._node.others() if not peer.is_down]
+        forgotten = self.replicas_in_doubt() if self.is_stored else []
+        return [shard for shard in forgotten if not any(map(self.guards[shard].is_floor_held_by, running))]
+
+    def end(self, least_term: int = 0) -> None:
+        """Lift the guards without waiting for more reports. The shards at risk skip to `least_term`.
 
         A shard keeps its guard if this node has lost its replica and a running node has the log to rebuild it from.
         """
-        node = self._node
+        node, at_risk = self._node, self.at_risk()
         running = [peer.id for peer in node.others() if not peer.is_down]
         for shard, guard in self.guards.items():
             if self._has_lost(shard):
@@ -86,11 +92,15 @@ class RecoveryGuards:
                 guard.look(node.id, self._members(shard), node.loop.time())
                 if guard.floor is not None and any(map(guard.is_floor_held_by, running)):
                     if was_silent:  # the lost files may have had later terms than any running node knows of
-                        known_term = max(guard.floor.term, self.earlier_shards[shard])
+                        known_term = max(guard.floor.term, self._earlier_shards[shard])
                         guard.floor = Floor(known_term + UNCONFIRMED_TERMS, guard.floor.log)
                     continue
             guard.end()
         self._advance(list(self.guards))
+        for group in map(self._engine.group, at_risk):
+            if group.term < least_term and not group.is_halted:
+                self._roles.enter_term(group, least_term)
+                self._rejoin(group)
 
     def replicas_in_doubt(self) -> list[int]:
         """Return the shards in doubt of which this node has a replica, or should have one."""
@@ -115,7 +125,7 @@ class RecoveryGuards:
         """Return whether this node should have a replica of a shard that was in use, but has no log of it."""
         node = self._node
         is_guarded = self.is_stored and shard in self.guards and node.id in node.placement.replicas[shard]
-        return is_guarded and not node.groups[shard].last and shard in self.earlier_shards
+        return is_guarded and not node.groups[shard].last and shard in self._earlier_shards
 
     def sweep(self) -> None:
         """Ask the peers again for the reports that are missing, and let the shards that are not silent catch up."""
@@ -212,5 +222,5 @@ class RecoveryGuards:
         if guard.floor is not None:
             return guard.floor.term
         if self._has_lost(group.shard) and not group.is_halted:
-            return max(group.term, self.earlier_shards[group.shard]) + UNCONFIRMED_TERMS
+            return max(group.term, self._earlier_shards[group.shard]) + UNCONFIRMED_TERMS
         return group.term + UNCONFIRMED_TERMS if group.term and group.is_member and not group.is_halted else 0

@@ -33,24 +33,24 @@ class Tokens:
 
     def __init__(self) -> None:
         self._cluster_id = ""
-        self._histories: Mapping[int, int] = {}
+        self.histories: Mapping[int, int] = {}
         self._marks: dict[int | None, bytes] = {}  # of the tokens of one shard, and for None of all
         self._marks_tokens = False
 
     def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int] | None = None) -> None:
         """Name the cluster. Tokens name it too only with `marks_tokens`, because older nodes refuse such tokens.
 
-        `histories` has a number for each shard that was founded again. Its earlier tokens are of another log.
+        `histories` has a number for each shard that went on without its majority. Its earlier tokens are refused.
         """
-        if (cluster_id, histories or {}) != (self._cluster_id, self._histories):
+        if (cluster_id, histories or {}) != (self._cluster_id, self.histories):
             self._cluster_id = cluster_id
-            self._histories = histories or {}
+            self.histories = histories or {}
             self._marks.clear()
         self._marks_tokens = marks_tokens
 
     def _mark(self, shard: int | None) -> bytes:
         if shard not in self._marks:
-            covered = sorted(item for item in self._histories.items() if shard in (None, item[0]))
+            covered = sorted(item for item in self.histories.items() if shard in (None, item[0]))
             text = self._cluster_id + "".join(f"/{number}:{history}" for number, history in covered)
             self._marks[shard] = hashlib.blake2b(text.encode(), digest_size=_MARK_SIZE_BYTES).digest()
         return self._marks[shard]

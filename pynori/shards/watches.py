@@ -11,7 +11,7 @@ A shard that has never been used has no feed, and every watch is at 0 there. It 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import NamedTuple
 
@@ -126,6 +126,14 @@ class Watches:
         self._stalled: dict[Watch, None] = {}  # to be tried again with the next tick
         self._polled_at = 0.0
         self.is_polling = False
+
+    def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int]) -> None:
+        """Pass these to `Tokens.identify`, and end the watches of the shards that have begun a new history."""
+        for shard, _ in sorted(histories.items() - self.tokens.histories.items()):
+            text = f"shard {shard} may have lost writes. Read the keys again, and watch from there."
+            for watch in self._watches_of(shard):
+                self.end(watch, HistoryGone(text))
+        self.tokens.identify(cluster_id, marks_tokens, histories)
 
     def open(self, watch: Watch, after_index: int | None, after_term: int, resume: bytes) -> None:
         """Begin a watch now, after an index of its only shard, or at a token. A wrong argument ends it."""

@@ -115,6 +115,14 @@ def revive(view: View, fields: Fields, index: int) -> None:
             view.put("cluster", shard_key(shard), _founded(able[:1], nodes, index) | changed)
 
 
+def note_loss(view: View, fields: Fields, index: int) -> None:
+    """Begin a new history of shards that go on although they may have lost writes. fields: shards."""
+    for shard in fields["shards"]:
+        known = view.get("cluster", shard_key(shard))
+        view.put("cluster", shard_key(shard), known | {"lost_at": index, "etag": index})
+    levels.note_level(view)
+
+
 def put_plan(view: View, fields: Fields, index: int) -> None:
     """fields: plan; etag, of the plan that it was made from."""
     if view.get("cluster", PLAN)["etag"] != fields["etag"]:

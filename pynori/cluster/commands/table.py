@@ -113,6 +113,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("shards.leave", 1, shards.leave),
         Command("shards.move", 1, shards.move),
         Command("shards.moved", 1, shards.moved),
+        Command("shards.note_loss", 1, shards.note_loss),
         Command("shards.place", 1, shards.place),
         Command("shards.put_plan", 1, shards.put_plan),
         Command("shards.put_schedule", 1, shards.put_schedule),

@@ -16,7 +16,8 @@ PREFIX: Final = "kv/"
 NODES: Final = "kv/nodes"
 LAYOUT: Final = "kv/layout"  # from the first use on
 FORMAT: Final = "kv/format"  # once the shards may hold entries of format 2
-LEAST_TERM: Final = "kv/least_term"  # of all shards, in a cluster that was restored from another
+LEAST_TERM: Final = "kv/least_term"  # of all shards, in a cluster that was re-formed, or restored from another
+REFORMED_AT: Final = "kv/reformed_at"
 PLAN: Final = "kv/plan"
 SHARD: Final = "kv/shard/"
 SCHEDULES: Final = "kv/schedules"
@@ -79,10 +80,9 @@ def is_stranded(entry: Value, nodes: Mapping[int, Value]) -> bool:
     return any(sum(each in nodes for each in group) < min(2, len(group)) for group in groups)
 
 
-def histories(started: Mapping[int, Value]) -> dict[int, int]:
-    """Return, for each shard that has gone on without its majority, a number that changes each time it does so."""
-    numbers = {shard: entry.get("least_term", 0) + entry.get("reformed_at", 0) for shard, entry in started.items()}
-    return {shard: number for shard, number in numbers.items() if number}
+def history_of(entry: Value) -> int:
+    """Return a number that changes each time that a shard goes on without its majority; at first it is 0."""
+    return int(entry.get("least_term", 0) + entry.get("lost_at", 0))
 
 
 def moving(table: Mapping[str, Any], shards: list[int]) -> list[int]:

@@ -37,11 +37,15 @@ class Reformation:
     shard_count: int  # 0: the key-value service was not used
     started: list[int]  # the shards that were in use
     keeps_shards: bool  # False: this node did not run the key-value service
+    least_term: int  # of all shards from now on
     round: Round
 
 
-def plan_reformation(store: Store) -> Reformation:
-    """Blocks. Raises: OperationFailed when the node has no cluster."""
+def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
+    """Blocks. Raises: OperationFailed when the node has no cluster.
+
+    `least_term` must be above every term that a shard has had.
+    """
     loaded = store.load(SMALL_TABLES)
     last = max(loaded.applied, loaded.entries[-1].index if loaded.entries else 0)
     index, term = last + limits.REFORM_INDEX_GAP, loaded.hard_state.term + limits.REFORM_TERM_GAP
@@ -67,7 +71,11 @@ def plan_reformation(store: Store) -> Reformation:
     nodes.change_membership(view, topology.addition(tag, node_id, url, topology.MEMBER), index)
     layout = view.get("cluster", shard_table.LAYOUT)
     started = sorted(int(key.removeprefix(shard_table.SHARD)) for key in view.keys("cluster", shard_table.SHARD))
+    had_service = view.get("cluster", shard_table.NODES) is not None
     keeps_shards = _keep_shards(view, node_id, index)
+    if had_service:  # these hold for all shards, since the majority may have used some that this node never heard of
+        view.put("cluster", shard_table.LEAST_TERM, max(view.get("cluster", shard_table.LEAST_TERM) or 0, least_term))
+        view.put("cluster", shard_table.REFORMED_AT, index)
     work = Round(
         hard_state=HardState(term, 0, index), applied=index, applied_term=term, changes=view.changes,
         membership=Membership(frozenset((node_id,))), before=(index, term), first_index=index + 1,
@@ -75,7 +83,7 @@ def plan_reformation(store: Store) -> Reformation:
     return Reformation(
         tag, node_id, loaded.node["topology_id"], last, addresses, by_role["Member"],
         by_role["Rehab"] + by_role["Promotable"], by_role[None], 0 if layout is None else layout["shards"], started,
-        keeps_shards, work,
+        keeps_shards, least_term, work,
     )  # fmt: skip
 
 
@@ -107,6 +115,6 @@ def _keep_shards(view: View, node_id: int, index: int) -> bool:
     for key in view.keys("cluster", shard_table.SHARD):
         entry = view.get("cluster", key)
         alone = {name: [node_id] for name in ("founders", "replicas", "holders")}
-        changed = {"goal": None, "step": entry["step"] + 1, "leader": node_id, "reformed_at": index, "etag": index}
+        changed = {"goal": None, "step": entry["step"] + 1, "leader": node_id, "etag": index}
         view.put("cluster", key, entry | alone | changed)
     return True

@@ -134,11 +134,13 @@ async def demote_node(request: Request) -> Response:
     return Response(204)
 
 
-def resume_voting(request: Request) -> Response:
+async def resume_voting(request: Request) -> Response:
     """Let this node vote although its files may be an old copy. Changes that only it and lost nodes had are lost."""
     server = request.server
-    was_abstaining = server.kv is not None and server.kv.resume_voting()
-    return json_response({"WasAbstaining": server.state.driver.resume_voting() or was_abstaining})
+    was_abstaining = server.state.driver.resume_voting()  # first, since the shards need a cluster that has a leader
+    if server.kv is not None:
+        was_abstaining |= await server.kv.resume_voting()
+    return json_response({"WasAbstaining": was_abstaining})
 
 
 async def reelect(request: Request) -> Response:

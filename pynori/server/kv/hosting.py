@@ -15,7 +15,7 @@ from pathlib import Path
 
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
-from pynori.cluster.model import shard_table, topology
+from pynori.cluster.model import topology
 from pynori.cluster.model.shard_table import held_by
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
@@ -86,7 +86,6 @@ class Hosting:
         self._founders: list[tuple[int, ...]] = [()] * self.shard_count
         self._replicas: list[tuple[int, ...]] = [()] * self.shard_count
         self._read(() if self.is_outdated else around.table.started)
-        self._histories = shard_table.histories(around.table.started)  # they change only with a new host
         self._peers: dict[int, str] = {}
         self._alive: dict[int, bool] = {}
         self._was_used = not self.is_outdated and around.table.layout is not None
@@ -100,9 +99,11 @@ class Hosting:
         )
         self.links = Links(state.driver.transport.hello, state.tls)
         loop = asyncio.get_running_loop()
-        self.host = Host(node_id, self._placement(), disk, self.links, loop, around.rand, self._wall_ms, options)
+        self.host = Host(
+            node_id, self._placement(), disk, self.links, loop, around.rand, self._wall_ms, options,
+            earlier_shards=around.table.started_earlier,
+        )  # fmt: skip
         self.host.name_nodes(around.table.label)
-        self.host.know_earlier_shards(around.table.started_earlier)
         self.links.attach(self.host)
         self.reports = Reports(self.host, state, around.table, around.views, settings)
         self._is_upgraded = False
@@ -114,9 +115,9 @@ class Hosting:
         """Raises: StorageFailed, EngineError, OSError."""
         node_id, count = around.state.driver.node_id, around.shard_count
         folder = None if around.directory is None else folder_of(around.directory, node_id, count)
-        is_member = not around.state.driver.is_alone and held_by(around.state.tables["cluster"], node_id) > 0
+        has_replicas = held_by(around.state.tables["cluster"], node_id) > 0
         was_used = around.table.layout is not None
-        disk, origin = await asyncio.get_running_loop().run_in_executor(None, _open_files, around, folder, is_member)
+        disk, origin = await asyncio.to_thread(_open_files, around, folder, has_replicas, around.state.driver.is_alone)
         try:
             table, revival_count = around.table, around.table.revival_count
             revived = {n: (e["least_term"], e["replicas"]) for n, e in table.started.items() if "least_term" in e}
@@ -207,8 +208,8 @@ class Hosting:
         if not self._is_upgraded and is_upgraded(state):
             self._is_upgraded = True
             self.host.upgrade_format()
-        all_read_marks = state.knows_all_levels() and not state.nodes_below(IDENTITY_LEVEL)
-        self.host.identify(state.topology_id, all_read_marks or state.used_level >= IDENTITY_LEVEL, self._histories)
+        if not self.is_outdated:  # otherwise its positions are of an earlier history
+            self._identify()
         drained = topology.drained(state.topology)
         # With another node down or drained, some shard may have no other replica that can lead.
         is_drained = drained == [state.node_tag] and bool(others) and all(self._alive[id] for id in others)
@@ -220,6 +221,11 @@ class Hosting:
         if is_rolled_back and not self._knows_rollback:
             self.host.doubt(None)
         self._knows_rollback = is_rolled_back
+
+    def _identify(self) -> None:
+        state, table = self._around.state, self._around.table
+        cluster = f"{state.topology_id}@{table.reformed_at}" if table.reformed_at else state.topology_id
+        self.host.identify(cluster, state.is_known_to_support(IDENTITY_LEVEL), table.histories)
 
     def _wall_ms(self) -> int | None:
         doubt = self._around.state.gossip.clock_watch.doubt()
@@ -238,6 +244,17 @@ class Hosting:
             waited_ms = self._around.clock.monotonic_ms() - self._around.started_ms  # for the cluster's state
             wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._around.state.power_cut_wait_ms())
             self.host.doubt(max(0.0, wait_ms))  # also one that ends at once makes the shards skip terms
+
+    async def resume_voting(self) -> None:
+        """Take the files as they are. Shards that may lose writes by this begin a new history, in a later term."""
+        state, least_term = self._around.state, 0
+        if (shards := self.host.shards_at_risk()) and await state.supports(IDENTITY_LEVEL):
+            least_term = int(self._around.clock.now().timestamp())
+            try:
+                await state.driver.propose("shards.note_loss", {"shards": shards})
+            except PynoriError as error:
+                log.warn("shards", f"watchers are not told that the shards {shards} may have lost writes: {error}")
+        self.host.resume_voting(least_term)
 
     def _doubt_stored(self) -> None:
         if self.folder is not None:
@@ -265,13 +282,19 @@ def note_old_copy(directory: Path) -> None:
     sync_directory(directory)
 
 
-def _open_files(around: Surroundings, folder: Path | None, is_member: bool) -> tuple[LsmDisk, Origin]:
-    """is_member: other nodes may count on what this one has stored. Blocks."""
+def _open_files(
+    around: Surroundings, folder: Path | None, has_replicas: bool, is_alone: bool
+) -> tuple[LsmDisk, Origin]:
+    """A node that is alone may run on a copy of its files, but must not take missing ones for empty. Blocks."""
     options = _lsm_options(around.settings)
     if folder is None:
         return LsmDisk.open(None, around.key, **options), Origin.SAME
-    is_new, high_water = not folder.exists(), HighWater(folder, "")
-    origin = Origin.SAME if not is_member else Origin.COPIED if is_new else read_mark(folder).origin
+    is_member = has_replicas and not is_alone
+    high_water = HighWater(folder, "")
+    if has_replicas and not folder.exists():
+        origin = Origin.COPIED
+    else:
+        origin = read_mark(folder).origin if is_member else Origin.SAME
     if origin is Origin.COPIED:
         note_old_copy(folder.parent)
     folder.parent.mkdir(exist_ok=True)

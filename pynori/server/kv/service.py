@@ -170,12 +170,12 @@ class KvService(Service):
         """Return the shards whose replicas on this node may be old or lost, and have not caught up."""
         return [] if self._hosting is None else self._hosting.host.summary().in_doubt
 
-    def resume_voting(self) -> bool:
+    async def resume_voting(self) -> bool:
         """Take the files as they are. Returns whether a shard was abstaining."""
         if self._hosting is None:
             return False
         was_in_doubt = bool(self.shards_in_doubt())
-        self._hosting.host.resume_voting()
+        await self._hosting.resume_voting()
         return was_in_doubt
 
     # ------------------------------------------------------------ life

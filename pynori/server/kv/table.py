@@ -6,7 +6,7 @@ from collections.abc import Collection
 
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import shard_table, topology
-from pynori.cluster.model.shard_table import FAILED, LAYOUT, LEAST_TERM, LOST, NODES, PLAN, SHARD, Value
+from pynori.cluster.model.shard_table import FAILED, LAYOUT, LEAST_TERM, LOST, NODES, PLAN, REFORMED_AT, SHARD, Value
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.cluster_state import Listeners
 
@@ -25,6 +25,7 @@ class ShardTable:
         self.started: dict[int, Value] = {}
         self.moving: set[int] = set()  # the shards that have a goal
         self.revival_count = 0  # grows when a shard is founded again
+        self.histories: dict[int, int] = {}  # of the shards whose history is not 0; replaced at each change
         self._misplaced: set[int] = set()
         self._unchecked: set[int] = set()  # shards that may have joined or left those
         self.epoch = 0  # the raft index of the last change
@@ -39,10 +40,10 @@ class ShardTable:
         keys = [key for table, key in changed if table == "cluster"]
         shards = [int(key.removeprefix(SHARD)) for key in keys if key.startswith(SHARD)]
         is_general = any(key in _OF_ALL_SHARDS for key in keys)
-        revival_count = self.revival_count
+        histories = self.histories
         for shard in shards:
             self._read(shard)
-        is_general |= self.revival_count != revival_count
+        is_general |= self.histories is not histories
         if is_general:
             self.nodes = shard_table.members(self._table)
             self.layout, self.plan = self._table.get(LAYOUT), self._table.get(PLAN)
@@ -59,6 +60,8 @@ class ShardTable:
             self.started.pop(shard, None)
             return
         self.revival_count += entry.get("least_term") != self.started.get(shard, {}).get("least_term")
+        if (history := shard_table.history_of(entry)) != self.histories.get(shard, 0):
+            self.histories = self.histories | {shard: history}
         self.started[shard] = entry
         self.epoch = max(self.epoch, entry["etag"])
         if entry["goal"] is not None:
@@ -72,6 +75,10 @@ class ShardTable:
     @property
     def least_term(self) -> int:
         return int(self._table.get(LEAST_TERM, 0))
+
+    @property
+    def reformed_at(self) -> int:
+        return int(self._table.get(REFORMED_AT, 0))
 
     def planned(self, shard: int) -> list[int]:
         assert self.plan is not None

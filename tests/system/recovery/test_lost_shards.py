@@ -4,9 +4,12 @@ import asyncio
 import shutil
 
 import pytest
+from click.testing import CliRunner
 
+import pynori.kv
+from pynori.cli.main import cli
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
-from pynori.errors import NoLeader, RequestTimeout
+from pynori.errors import HistoryGone, NoLeader, RequestTimeout
 from tests.system.kv_service.in_process import KEYS, outcome_of, run, settled
 from tests.system.recovery.test_together import command
 from tests.system.scenarios.scenario import Refused
@@ -27,6 +30,93 @@ async def with_keys(cluster):
 def move_shards_away(node):
     """Move a stopped node's shard files out of its data directory, and return their new path."""
     return shutil.move(node.directory / "Shards", node.directory.with_suffix(".shards"))
+
+
+def connect(node):
+    return pynori.kv.connect(f"127.0.0.1:{node.rpc_port}", timeout=60)
+
+
+def token_of(namespace):
+    return namespace.get_with_token("balance")[1]
+
+
+def remember(node):
+    """Use a namespace, and return a resume token, a version and a fencing token of it."""
+    with connect(node) as kv:
+        namespace = kv.namespace("app")
+        version = namespace.put("balance", "100")
+        with namespace.lock("lock") as lock:
+            return token_of(namespace), version, lock.token
+
+
+def check_that_nothing_repeats(node, resume_token, version, fencing_token):
+    with connect(node) as kv:
+        namespace = kv.namespace("app")
+        with namespace.lock("lock") as lock:
+            assert lock.token > fencing_token
+        assert version not in [namespace.put("balance", "5") for _ in range(10)]
+        with pytest.raises(HistoryGone):
+            namespace.watch(prefix="", resume_token=resume_token)
+        with namespace.watch(prefix="", resume_token=token_of(namespace)) as changes:
+            namespace.put("new", "1")
+            assert next(changes).key == b"new"
+
+
+def test_a_single_server_without_files_waits_for_an_operator(tmp_path):
+    async def steps(cluster):
+        (node,) = await cluster.of(1)
+        remembered = await asyncio.to_thread(remember, node)
+        await cluster.stop(node)
+        move_shards_away(node)
+        for _ in range(2):
+            await cluster.start(node)
+            await until(lambda: "shards-lost-files" in node.problems())
+            await cluster.stop(node)
+        await cluster.start(node)
+        assert await node.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}
+        await asyncio.to_thread(check_that_nothing_repeats, node, *remembered)
+        assert "shards-lost-files" not in node.problems()
+
+    run(tmp_path, steps)
+
+
+def test_an_accepted_loss_ends_watches_and_repeats_no_token(tmp_path):
+    async def steps(cluster):
+        a, b, c = await with_keys(cluster)
+        await asyncio.to_thread(remember, a)
+        await cluster.stop(a)
+        remembered = await asyncio.to_thread(remember, b)
+        with await asyncio.to_thread(connect, b) as kv:
+            changes = await asyncio.to_thread(kv.namespace("app").watch, "balance")
+            await asyncio.gather(cluster.stop(b), cluster.stop(c))
+            for node in (b, c):
+                move_shards_away(node)
+            await cluster.start(a, b, c)
+            await until(lambda: all("shards-lost-files" in node.problems() for node in (b, c)))
+            for node in (b, c):
+                await node.ask("POST", "/admin/cluster/resume-voting")
+            await a.state.driver.read_barrier()
+            await asyncio.to_thread(check_that_nothing_repeats, a, *remembered)
+            with pytest.raises(HistoryGone):
+                await asyncio.to_thread(next, changes)
+
+    run(tmp_path, steps)
+
+
+def test_a_reformed_node_repeats_nothing_in_a_shard_that_it_never_heard_of(tmp_path):
+    async def steps(cluster):
+        a, b, _ = nodes = await cluster.of(3)
+        await until(lambda: len(a.kv.table.nodes) == 3)
+        await cluster.stop(a)
+        remembered = await asyncio.to_thread(remember, b)
+        await asyncio.gather(*map(cluster.stop, nodes[1:]))
+        arguments = ["cluster", "reform", str(a.directory), "--yes", "--force"]
+        result = await asyncio.to_thread(CliRunner().invoke, cli, arguments)
+        assert result.exit_code == 0, result.output
+        await cluster.start(a)
+        await asyncio.to_thread(check_that_nothing_repeats, a, *remembered)
+
+    run(tmp_path, steps)
 
 
 def test_a_replacement_beside_a_node_without_files_needs_force_and_then_serves(tmp_path):
