@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 import uvloop
 
+from pynori.cluster.state.naming import Naming
 from pynori.config import Settings
 from pynori.http.connection.listener import Listener, ListenerLimits, listen
 from pynori.http.core.request import Route
@@ -116,7 +117,7 @@ async def opened_door(
     routes: Sequence[Route], limits: ListenerLimits | None = None, server: Any = None
 ) -> AsyncIterator[Door]:
     """A listening door, closed hard at the end."""
-    state = SimpleNamespace(raft_index=0)
+    state = SimpleNamespace(raft_index=0, naming=Naming({}))
     # A handler that has waited for the disk calls `look_up`, and one that refuses a request calls `followed`.
     databases = SimpleNamespace(look_up=lambda name: (None, None), followed=lambda name: None)
     server = server or SimpleNamespace(state=state, url="", settings=Settings(), turns=Turns(), databases=databases)
