@@ -193,8 +193,10 @@ def resume_voting(url: str, dry_run: bool) -> None:
             losses = [f"any changes that this node has forgotten and only node {silent} has"] if silent else []
             show_dry_run(f"let node {known['NodeTag']} vote", losses)
             return
-        was_abstaining = client.call("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
-    say("the node votes again" if was_abstaining else "the node was already voting")
+        outcome = client.call("POST", "/admin/cluster/resume-voting")
+    say("the node votes again" if outcome["WasAbstaining"] else "the node was already voting")
+    if "Warning" in outcome:
+        say(f"warning: {outcome['Warning']}")
 
 
 for subcommand in (*maintenance.OF_CLUSTER, reform.command, reform.detach):

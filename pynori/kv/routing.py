@@ -81,8 +81,13 @@ class Router:
         await asyncio.wait(dialing, timeout=limits.RPC_CLIENT_PREPARE_MS / 1_000)
 
     async def close(self) -> None:
-        if self._releases:
-            await asyncio.wait(self._releases, timeout=_RELEASE_WAIT_S)
+        try:
+            if self._releases:
+                await asyncio.wait(self._releases, timeout=_RELEASE_WAIT_S)
+        finally:
+            await self._disconnect()
+
+    async def _disconnect(self) -> None:
         self.is_closed = True
         for renewal in self._renewals:
             renewal.cancel()
@@ -98,7 +103,9 @@ class Router:
 
     async def release(self, work: Coroutine[Any, Any, T]) -> T:
         """Give up a lock or a lease. That goes on if the caller is cancelled, and `close` waits a moment for it."""
-        return await asyncio.shield(_start(work, self._releases))
+        task = _start(work, self._releases)
+        task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the caller may be gone
+        return await asyncio.shield(task)
 
     def idempotency_key(self) -> str:
         """Return a new idempotency key. Any thread may call this."""
@@ -227,7 +234,6 @@ def _start(work: Coroutine[Any, Any, T], running: set[asyncio.Task[Any]]) -> asy
     task = asyncio.create_task(work)
     running.add(task)
     task.add_done_callback(running.discard)
-    task.add_done_callback(lambda task: task.cancelled() or task.exception())  # nobody need wait for it
     return task
 
 

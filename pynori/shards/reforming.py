@@ -20,6 +20,13 @@ from pynori.shards.replicas import NODE_STORE, PROGRESS, PROGRESS_PREFIX, RECORD
 
 _EMPTY, _MEMBERSHIP = 1, 2  # kinds of entries
 
+Revival = tuple[int, list[int]]  # of a shard that the cluster has founded again: its least term, and its replicas
+
+
+def is_in_doubt(disk: LsmDisk) -> bool:
+    """Return whether the files are known to be an old copy, or to replace lost ones."""
+    return disk.get(NODE_STORE, RECOVERY_KEY) is not None
+
 
 def reach_of(disk: LsmDisk, shard: int) -> tuple[int, int] | None:
     """Term and index of the last entry of a replica; None: the files have no state of the shard."""
@@ -60,10 +67,8 @@ def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int], least_te
     _write(disk, sync=True)
 
 
-def end_old_groups(disk: LsmDisk, node_id: int, revived: Mapping[int, tuple[int, list[int]]]) -> None:
+def end_old_groups(disk: LsmDisk, node_id: int, revived: Mapping[int, Revival]) -> None:
     """Settle this node's old replicas of shards that the cluster has founded again. Call it before a host opens.
-
-    `revived` maps each such shard to its minimum term and its new replicas.
 
     A replica of the old group goes on alone if it is the only one of the new group, and is deleted otherwise. Only here
     is it known whether a node to which a shard was moving has received it, so the shards that start empty are logged.

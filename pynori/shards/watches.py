@@ -64,6 +64,7 @@ class Watch:
         self.behind: dict[int, None] = {}
         self.reading: set[int] = set()
         self.after = PositionQuery()  # the version after which it begins, if that is given with its term
+        self.histories = watches.tokens.histories  # in which its positions count
         self.unknown = 1  # how many shards have not told their position; at first, it is not known which are used
         self.is_paused = False
         self.is_over = False
@@ -130,9 +131,8 @@ class Watches:
     def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int]) -> None:
         """Pass these to `Tokens.identify`, and end the watches of the shards that have begun a new history."""
         for shard, _ in sorted(histories.items() - self.tokens.histories.items()):
-            text = f"shard {shard} may have lost writes. Read the keys again, and watch from there."
             for watch in self._watches_of(shard):
-                self.end(watch, HistoryGone(text))
+                self.end(watch, _lost_writes(shard))
         self.tokens.identify(cluster_id, marks_tokens, histories)
 
     def open(self, watch: Watch, after_index: int | None, after_term: int, resume: bytes) -> None:
@@ -171,6 +171,8 @@ class Watches:
         for shard, position in watch.positions.items():
             if error is None and shard not in self._used:
                 error = _too_far(shard, 0, position)
+            if error is None and watch.histories.get(shard) != self.tokens.histories.get(shard):
+                error = _lost_writes(shard)
         if error is not None or watch.is_over:
             self.end(watch, error)
             return
@@ -423,6 +425,10 @@ def _too_far(shard: int, position: int, wanted: int) -> HistoryGone:
         f"shard {shard} is at index {position}, so a watch cannot begin after {wanted}. Read the keys again, and watch"
         " from there."
     )
+
+
+def _lost_writes(shard: int) -> HistoryGone:
+    return HistoryGone(f"shard {shard} may have lost writes. Read the keys again, and watch from there.")
 
 
 def _may_pass(error: PynoriError) -> bool:

@@ -48,8 +48,11 @@ def encode_entries(rows, size_t key_at, size_t count_max, size_t size_max, bint 
                     return None
                 if bytes_of(record)[0]:  # it has expired
                     skipped += 1
-                    if not is_stale and (skipped > SKIPPED_MAX or read_size > READ_SIZE_MAX):
-                        return None
+                    if skipped > SKIPPED_MAX or read_size > READ_SIZE_MAX:
+                        if not is_stale:
+                            return None
+                        if count:
+                            return take_entries(&entries), True
                     continue
                 head = bytes_of(record) + 1
             key_size = len(name) - key_at

@@ -350,13 +350,13 @@ class ClusterState(Replica):
                 except OSError as error:
                     log.warn("cluster", f"what this node knows of the others cannot be stored: {error}")
 
-    def _were_all_upgraded(self) -> bool:
+    def were_all_upgraded(self) -> bool:
         """Return whether each other node had level 4 when it last spoke, also before this start."""
         others = {node["id"] for node in topology.nodes(self.topology).values()} - {self.driver.node_id}
         return all(max(self.used_level, self._notes.levels.get(node_id, 0)) >= levels.LEVEL for node_id in others)
 
     def _hear_of_reboot(self, node_id: int) -> None:
-        if not self._were_all_upgraded():
+        if not self.were_all_upgraded():
             return  # an older node would not reveal a rollback when it returns
         driver = self.driver
         self.power_cut.hear(node_id, driver.node_id, driver.membership.voters, asyncio.get_running_loop().time())

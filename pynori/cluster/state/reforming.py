@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from pynori import limits
-from pynori.cluster.commands import databases, nodes
+from pynori.cluster.commands import databases, levels, nodes
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.state_machine import StateMachine
 from pynori.cluster.consensus.store import SMALL_TABLES, Round, Store
@@ -44,7 +44,7 @@ class Reformation:
 def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
     """Blocks. Raises: OperationFailed when the node has no cluster.
 
-    `least_term` must be above every term that a shard has had.
+    The shards go on in `least_term`, or in a later term if one of them is known to be close to it.
     """
     loaded = store.load(SMALL_TABLES)
     last = max(loaded.applied, loaded.entries[-1].index if loaded.entries else 0)
@@ -71,11 +71,15 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
     nodes.change_membership(view, topology.addition(tag, node_id, url, topology.MEMBER), index)
     layout = view.get("cluster", shard_table.LAYOUT)
     started = sorted(int(key.removeprefix(shard_table.SHARD)) for key in view.keys("cluster", shard_table.SHARD))
+    terms = [view.get("cluster", shard_table.shard_key(shard))["term"] for shard in started]
+    known_term = max([view.get("cluster", shard_table.LEAST_TERM) or 0, *terms])
+    least_term = max(least_term, known_term + limits.REFORM_TERM_GAP)
     had_service = view.get("cluster", shard_table.NODES) is not None
     keeps_shards = _keep_shards(view, node_id, index)
     if had_service:  # these hold for all shards, since the majority may have used some that this node never heard of
-        view.put("cluster", shard_table.LEAST_TERM, max(view.get("cluster", shard_table.LEAST_TERM) or 0, least_term))
+        view.put("cluster", shard_table.LEAST_TERM, least_term)
         view.put("cluster", shard_table.REFORMED_AT, index)
+        levels.note_level(view)
     work = Round(
         hard_state=HardState(term, 0, index), applied=index, applied_term=term, changes=view.changes,
         membership=Membership(frozenset((node_id,))), before=(index, term), first_index=index + 1,

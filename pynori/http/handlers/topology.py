@@ -138,9 +138,11 @@ async def resume_voting(request: Request) -> Response:
     """Let this node vote although its files may be an old copy. Changes that only it and lost nodes had are lost."""
     server = request.server
     was_abstaining = server.state.driver.resume_voting()  # first, since the shards need a cluster that has a leader
+    warning = ""
     if server.kv is not None:
-        was_abstaining |= await server.kv.resume_voting()
-    return json_response({"WasAbstaining": was_abstaining})
+        was_abstaining |= bool(server.kv.shards_in_doubt())
+        warning = await server.kv.resume_voting()
+    return json_response({"WasAbstaining": was_abstaining} | ({"Warning": warning} if warning else {}))
 
 
 async def reelect(request: Request) -> Response:

@@ -114,7 +114,7 @@ def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
     if shards.lost:
         text = f"most replicas of {_named(shards.lost)} have lost their files, so their keys are not served"
         advice = (
-            "Stop the nodes that report this, and put their folders Shards back. If those are lost, start all other "
+            "Stop the nodes that report this, and put their folders Shards back. If those are lost, start any other "
             "nodes first, and then run `pynori cluster resume-voting` against each node that reports this. A shard "
             "goes on from the other replicas if all of them run. Otherwise it starts empty."
         )

@@ -36,7 +36,7 @@ from pynori.server.kv.views import Views
 from pynori.shards.disk import LsmDisk
 from pynori.shards.host import Host
 from pynori.shards.links import Links
-from pynori.shards.reforming import end_old_groups
+from pynori.shards.reforming import Revival, end_old_groups, is_in_doubt, reach_of
 from pynori.shards.types import HostOptions, Placement
 from pynori.shards.used_shards import Then
 
@@ -120,9 +120,8 @@ class Hosting:
         disk, origin = await asyncio.to_thread(_open_files, around, folder, has_replicas, around.state.driver.is_alone)
         try:
             table, revival_count = around.table, around.table.revival_count
-            revived = {n: (e["least_term"], e["replicas"]) for n, e in table.started.items() if "least_term" in e}
-            if revived:
-                await asyncio.get_running_loop().run_in_executor(None, end_old_groups, disk, node_id, revived)
+            if revived := table.revived():
+                await asyncio.to_thread(_end_old_groups, disk, origin, node_id, revived, table.revived_earlier)
             hosting = cls(around, node_id, count, folder, disk, revival_count)
         except BaseException:
             await disk.close()
@@ -225,7 +224,12 @@ class Hosting:
     def _identify(self) -> None:
         state, table = self._around.state, self._around.table
         cluster = f"{state.topology_id}@{table.reformed_at}" if table.reformed_at else state.topology_id
-        self.host.identify(cluster, state.is_known_to_support(IDENTITY_LEVEL), table.histories)
+        self.host.identify(cluster, self._are_all_upgraded(), table.histories)
+
+    def _are_all_upgraded(self) -> bool:
+        """A node that has been down since before this one started counts with the version that it had then."""
+        state = self._around.state
+        return state.is_known_to_support(IDENTITY_LEVEL) or state.were_all_upgraded()
 
     def _wall_ms(self) -> int | None:
         doubt = self._around.state.gossip.clock_watch.doubt()
@@ -245,16 +249,28 @@ class Hosting:
             wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._around.state.power_cut_wait_ms())
             self.host.doubt(max(0.0, wait_ms))  # also one that ends at once makes the shards skip terms
 
-    async def resume_voting(self) -> None:
-        """Take the files as they are. Shards that may lose writes by this begin a new history, in a later term."""
-        state, least_term = self._around.state, 0
-        if (shards := self.host.shards_at_risk()) and await state.supports(IDENTITY_LEVEL):
-            least_term = int(self._around.clock.now().timestamp())
-            try:
-                await state.driver.propose("shards.note_loss", {"shards": shards})
-            except PynoriError as error:
-                log.warn("shards", f"watchers are not told that the shards {shards} may have lost writes: {error}")
+    async def resume_voting(self) -> str:
+        """Take the files as they are. Shards that may lose writes by this begin a new history, in a later term.
+
+        Return a warning if the new history cannot be recorded.
+        """
+        state, shards, warning = self._around.state, self.host.shards_at_risk(), ""
+        if shards and (obstacle := await self._note_loss(shards)):
+            warning = f"watchers are not told that writes may be lost, and must read their keys again: {obstacle}"
+            log.warn("shards", warning)
+        least_term = 0 if state.nodes_below(IDENTITY_LEVEL) else int(self._around.clock.now().timestamp())
         self.host.resume_voting(least_term)
+        return warning
+
+    async def _note_loss(self, shards: list[int]) -> str:
+        """Return why the cluster has not recorded it, if so."""
+        if not self._are_all_upgraded():
+            return "a node may run an older version"
+        try:
+            await self._around.state.driver.propose("shards.note_loss", {"shards": shards})
+        except PynoriError as error:
+            return error.message
+        return ""
 
     def _doubt_stored(self) -> None:
         if self.folder is not None:
@@ -305,6 +321,16 @@ def _open_files(
     disk.on_durable = high_water.note
     write_mark(folder)
     return disk, Origin.COPIED if (folder.parent / _OLD_COPY).exists() else origin
+
+
+def _end_old_groups(
+    disk: LsmDisk, origin: Origin, node_id: int, revived: dict[int, Revival], earlier: dict[int, Revival]
+) -> None:
+    """Leave out the shards that were revived before the files were lost, since they may have had keys since. Blocks."""
+    if origin is Origin.COPIED or is_in_doubt(disk):
+        lost = {shard: term for shard, (term, _) in earlier.items() if reach_of(disk, shard) is None}
+        revived = {shard: (term, replicas) for shard, (term, replicas) in revived.items() if term != lost.get(shard)}
+    end_old_groups(disk, node_id, revived)
 
 
 def _lsm_options(settings: Settings) -> dict[str, int]:

@@ -170,13 +170,13 @@ class KvService(Service):
         """Return the shards whose replicas on this node may be old or lost, and have not caught up."""
         return [] if self._hosting is None else self._hosting.host.summary().in_doubt
 
-    async def resume_voting(self) -> bool:
-        """Take the files as they are. Returns whether a shard was abstaining."""
-        if self._hosting is None:
-            return False
-        was_in_doubt = bool(self.shards_in_doubt())
-        await self._hosting.resume_voting()
-        return was_in_doubt
+    async def resume_voting(self) -> str:
+        """Take the files as they are. Return a warning for the operator, or an empty string."""
+        if self._hosting is not None:
+            return await self._hosting.resume_voting()
+        if self._is_behind:
+            return "the shards of this node are not open yet. Repeat the command if they do not start to vote."
+        return ""
 
     # ------------------------------------------------------------ life
 

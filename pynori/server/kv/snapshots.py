@@ -136,17 +136,21 @@ class Snapshots:
         await around.state.driver.read_barrier()  # so that every shard that was ever written is known here
         shards = sorted(around.table.started) if shard is None else [shard]
         name = snapshot_files.file_name(began, shard, task_mark)
-        writer, tries = Writer(destination, name, key), {}
+        writer = Writer(destination, name, key)
+        tries: dict[int, int] = {}
+        highest_term = 0
         with self._job() as job:
             try:
                 await job.do(writer.begin)
                 for each in shards:
-                    tries[each] = await self._export(job, writer, each) if each in around.table.started else 0
+                    is_used = each in around.table.started
+                    tries[each], term = await self._export(job, writer, each) if is_used else (0, 0)
+                    highest_term = max(highest_term, term)
                     progress(len(tries), len(shards))
                 summary = Summary(
                     made_at=began, cluster=around.state.topology_id, shard_count=around.shard_count,
                     is_whole=shard is None, tries=tries, key_mark=mark_of(key), shards_format=writer.format,
-                    highest_term=await self._highest_term(shards),
+                    highest_term=highest_term,
                 )  # fmt: skip
                 await job.do(writer.finish, summary)
             except BaseException as error:
@@ -156,14 +160,8 @@ class Snapshots:
         log.info("snapshots", f"{made.address} has {made.shards} shards in {made.size_bytes:,} bytes")
         return made
 
-    async def _highest_term(self, shards: list[int]) -> int:
-        host = self._hosting().host
-        used = filter(self._around.table.started.__contains__, shards)
-        members = await asyncio.gather(*(members_of(host, shard) for shard in used))
-        return max((of_shard.term for of_shard in members), default=0)
-
-    async def _export(self, job: _Job, writer: Writer, shard: int) -> int:
-        """Returns the number of the try that is whole."""
+    async def _export(self, job: _Job, writer: Writer, shard: int) -> tuple[int, int]:
+        """Returns the number of the try that is whole, and the shard's term after it."""
         attempt = 0
         while True:
             attempt += 1
@@ -171,7 +169,7 @@ class Snapshots:
                 async with contextlib.aclosing(self._parts_of(shard)) as parts:
                     async for part in parts:
                         await job.do(writer.add, shard, attempt, part)
-                return attempt
+                return attempt, (await members_of(self._hosting().host, shard)).term
             except (Unavailable, RequestTimeout) as error:
                 if attempt == limits.SHARD_EXPORT_TRIES_MAX:
                     raise Unavailable(f"shard {shard} cannot be read: {error.message}") from error

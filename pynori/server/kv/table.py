@@ -9,6 +9,7 @@ from pynori.cluster.model import shard_table, topology
 from pynori.cluster.model.shard_table import FAILED, LAYOUT, LEAST_TERM, LOST, NODES, PLAN, REFORMED_AT, SHARD, Value
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.cluster_state import Listeners
+from pynori.shards.reforming import Revival
 
 _OF_ALL_SHARDS = (NODES, LAYOUT, PLAN, topology.KEY[1])
 
@@ -35,6 +36,7 @@ class ShardTable:
         self._changed({("cluster", key) for key in self._table})
         # The terms of the shards that were started before this process began.
         self.started_earlier = {shard: entry["term"] for shard, entry in self.started.items()}
+        self.revived_earlier = self.revived()
 
     def _changed(self, changed: Changed) -> None:
         keys = [key for table, key in changed if table == "cluster"]
@@ -79,6 +81,10 @@ class ShardTable:
     @property
     def reformed_at(self) -> int:
         return int(self._table.get(REFORMED_AT, 0))
+
+    def revived(self) -> dict[int, Revival]:
+        entries = self.started.items()
+        return {shard: (entry["least_term"], entry["replicas"]) for shard, entry in entries if "least_term" in entry}
 
     def planned(self, shard: int) -> list[int]:
         assert self.plan is not None

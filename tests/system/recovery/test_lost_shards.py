@@ -62,9 +62,17 @@ def check_that_nothing_repeats(node, resume_token, version, fencing_token):
             assert next(changes).key == b"new"
 
 
-def test_a_single_server_without_files_waits_for_an_operator(tmp_path):
+@pytest.mark.parametrize("was_revived", (False, True))
+def test_a_single_server_without_files_waits_for_an_operator(tmp_path, was_revived):
     async def steps(cluster):
-        (node,) = await cluster.of(1)
+        node = await cluster.add()
+        if was_revived:
+            other = await cluster.join(node)
+            await asyncio.to_thread(remember, node)
+            await settled(node)
+            await node.ask("DELETE", "/admin/cluster/node?nodeTag=B&force=true")
+            await until(node.kv.table.revived)
+            await cluster.stop(other)
         remembered = await asyncio.to_thread(remember, node)
         await cluster.stop(node)
         move_shards_away(node)
@@ -99,6 +107,40 @@ def test_an_accepted_loss_ends_watches_and_repeats_no_token(tmp_path):
             await asyncio.to_thread(check_that_nothing_repeats, a, *remembered)
             with pytest.raises(HistoryGone):
                 await asyncio.to_thread(next, changes)
+
+    run(tmp_path, steps)
+
+
+def test_a_loss_is_recorded_while_a_node_stays_down(tmp_path):
+    async def steps(cluster):
+        a, b, c = await with_keys(cluster)
+        with await asyncio.to_thread(connect, a) as kv:
+            _, resume_token = await asyncio.to_thread(kv.get_with_token, "key-0")
+        for node in (c, a, b):
+            await cluster.stop(node)
+        for node in (a, b):
+            move_shards_away(node)
+        await cluster.start(a, b)
+        await until(lambda: all("shards-lost-files" in node.problems() for node in (a, b)))
+        for node in (b, a):
+            assert await node.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}
+        with await asyncio.to_thread(connect, a) as kv:
+            assert (await asyncio.to_thread(kv.put, "key-0", "new")).term > 10**9
+            with pytest.raises(HistoryGone, match="lost its majority"):
+                await asyncio.to_thread(kv.watch, "key-0", resume_token=resume_token)
+
+    run(tmp_path, steps)
+
+
+def test_a_loss_that_the_cluster_cannot_record_is_reported(tmp_path):
+    async def steps(cluster):
+        a, b, c = await with_keys(cluster)
+        for node in (c, b, a):
+            await cluster.stop(node)
+        move_shards_away(a)
+        await cluster.start(a)
+        await until(a.kv.shards_in_doubt)
+        assert "must read their keys again" in (await a.ask("POST", "/admin/cluster/resume-voting"))["Warning"]
 
     run(tmp_path, steps)
 
