@@ -141,6 +141,9 @@ class Host:
         self._control.recovery.begin(wait_ms)
         self._control.flags_changed()
 
+    def has_lost_only_replica(self) -> bool:
+        return self._control.recovery.has_lost_only_replica()
+
     def shards_at_risk(self) -> list[int]:
         """Return the shards that may lose writes by `resume_voting`."""
         return self._control.recovery.at_risk()

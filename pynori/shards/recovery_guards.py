@@ -24,6 +24,7 @@ from functools import partial
 from pynori_core.shards import Group, Peer
 
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS, Floor, VoteGuard
+from pynori.cluster.model.shard_terms import term_after
 from pynori.errors import PynoriError
 from pynori.shards.log_view import LogView
 from pynori.shards.messages import AskLogs, Logs, Wake
@@ -80,7 +81,7 @@ class RecoveryGuards:
         return [shard for shard in forgotten if not any(map(self.guards[shard].is_floor_held_by, running))]
 
     def end(self, least_term: int = 0) -> None:
-        """Lift the guards without waiting for more reports. The shards at risk skip to `least_term`.
+        """Lift the guards without waiting for more reports. The shards at risk skip to `least_term`, the time.
 
         A shard keeps its guard if this node has lost its replica and a running node has the log to rebuild it from.
         """
@@ -93,10 +94,10 @@ class RecoveryGuards:
                 if guard.floor is not None and any(map(guard.is_floor_held_by, running)):
                     if was_silent:  # the lost files may have had later terms than any running node knows of
                         known_term = max(guard.floor.term, self._earlier_shards[shard])
-                        guard.floor = Floor(known_term + UNCONFIRMED_TERMS, guard.floor.log)
+                        guard.floor = Floor(term_after(known_term, UNCONFIRMED_TERMS, least_term), guard.floor.log)
                     continue
             guard.end()
-        self._advance(list(self.guards))
+        self._advance(list(self.guards), least_term)
         for group in map(self._engine.group, at_risk):
             if group.term < least_term and not group.is_halted:
                 self._roles.enter_term(group, least_term)
@@ -120,6 +121,11 @@ class RecoveryGuards:
         if len(replicas) == 1:
             return not node.groups[shard].term  # a shard that was made to start empty has a term
         return 2 * len({node.id, *self._lost_at.get(shard, ())}.intersection(replicas)) > len(replicas)
+
+    def has_lost_only_replica(self) -> bool:
+        """Return whether this node has lost the files of a shard that has no other replica."""
+        replicas = self._node.placement.replicas
+        return any(len(replicas[shard]) == 1 and self.has_lost_majority(shard) for shard in self.guards)
 
     def _has_lost(self, shard: int) -> bool:
         """Return whether this node should have a replica of a shard that was in use, but has no log of it."""
@@ -185,7 +191,7 @@ class RecoveryGuards:
                 self._named.add(shard)
         self._advance([row[0] for row in rows])
 
-    def _advance(self, shards: list[int]) -> None:
+    def _advance(self, shards: list[int], now_s: int = 0) -> None:
         """Advance the guards of these shards: end the silence where enough is known, and drop finished guards."""
         node, placement, now = self._node, self._node.placement, self._node.loop.time()
         for shard in shards:
@@ -195,7 +201,7 @@ class RecoveryGuards:
                 guard.look(node.id, self._members(shard), now)
             was_silent = group.is_silent
             if was_silent and not guard.is_silent:
-                self._roles.end_silence(group, self._forgotten_term(group, guard))
+                self._roles.end_silence(group, self._forgotten_term(group, guard, now_s))
             if guard.floor is not None and not group.is_member and shard not in self._named:
                 guard.end()
             if not guard.is_active:
@@ -213,7 +219,7 @@ class RecoveryGuards:
         named = {*node.groups[shard].membership.members(), *placement.replicas[shard]}
         return placement.nodes & named | {node.id}
 
-    def _forgotten_term(self, group: Group, guard: VoteGuard) -> int:
+    def _forgotten_term(self, group: Group, guard: VoteGuard, now_s: int) -> int:
         """Return the last term in which this node may have voted.
 
         Without the peers' reports, it is assumed to be UNCONFIRMED_TERMS above the last known term. The result is 0
@@ -222,5 +228,6 @@ class RecoveryGuards:
         if guard.floor is not None:
             return guard.floor.term
         if self._has_lost(group.shard) and not group.is_halted:
-            return max(group.term, self._earlier_shards[group.shard]) + UNCONFIRMED_TERMS
-        return group.term + UNCONFIRMED_TERMS if group.term and group.is_member and not group.is_halted else 0
+            return term_after(max(group.term, self._earlier_shards[group.shard]), UNCONFIRMED_TERMS, now_s)
+        may_have_voted = group.term and group.is_member and not group.is_halted
+        return term_after(group.term, UNCONFIRMED_TERMS, now_s) if may_have_voted else 0

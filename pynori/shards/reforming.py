@@ -12,6 +12,7 @@ from contextlib import closing
 import msgspec
 
 from pynori import limits
+from pynori.cluster.model.shard_terms import term_after
 from pynori.runtime import log
 from pynori.shards.disk import LsmDisk
 from pynori.shards.node import ENTRY, log_key
@@ -62,7 +63,8 @@ def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int], least_te
     """Durably make this node the only voter of these shards. A shard without a state here becomes an empty one."""
     for shard in shards:
         record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
-        _make_only_voter(disk, node_id, shard, record, max(record.term + limits.REFORM_TERM_GAP, least_term))
+        term = max(least_term, term_after(record.term, limits.REFORM_TERM_GAP, least_term))
+        _make_only_voter(disk, node_id, shard, record, term)
     disk.batch.delete(NODE_STORE, RECOVERY_KEY)
     _write(disk, sync=True)
 

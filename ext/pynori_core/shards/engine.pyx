@@ -470,6 +470,8 @@ cdef class Engine(Frames):
         """Return whether stale reads are served here. A replica that lags serves them only while it has no leader."""
         if group.is_halted or not (group.is_leader or group.is_local):
             return False
+        if group.is_silent and not group.last:  # its files may be lost
+            return False
         return group.is_leader or not self.is_lagging or group.route is None or group.route.is_down
 
     cpdef int route(self, Call call) except -1:

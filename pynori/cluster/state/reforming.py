@@ -18,6 +18,7 @@ from pynori.cluster.consensus.state_machine import StateMachine
 from pynori.cluster.consensus.store import SMALL_TABLES, Round, Store
 from pynori.cluster.model import database_topology, shard_table, topology
 from pynori.cluster.model.records import group_id, instances
+from pynori.cluster.model.shard_terms import term_after
 from pynori.cluster.raft.types import HardState, Membership
 from pynori.errors import OperationFailed
 
@@ -44,7 +45,7 @@ class Reformation:
 def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
     """Blocks. Raises: OperationFailed when the node has no cluster.
 
-    The shards go on in `least_term`, or in a later term if one of them is known to be close to it.
+    The shards go on in `least_term`, which is the Unix time, or in a later term if one of them has reached it.
     """
     loaded = store.load(SMALL_TABLES)
     last = max(loaded.applied, loaded.entries[-1].index if loaded.entries else 0)
@@ -73,7 +74,7 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
     started = sorted(int(key.removeprefix(shard_table.SHARD)) for key in view.keys("cluster", shard_table.SHARD))
     terms = [view.get("cluster", shard_table.shard_key(shard))["term"] for shard in started]
     known_term = max([view.get("cluster", shard_table.LEAST_TERM) or 0, *terms])
-    least_term = max(least_term, known_term + limits.REFORM_TERM_GAP)
+    least_term = max(least_term, term_after(known_term, limits.REFORM_TERM_GAP, least_term))
     had_service = view.get("cluster", shard_table.NODES) is not None
     keeps_shards = _keep_shards(view, node_id, index)
     if had_service:  # these hold for all shards, since the majority may have used some that this node never heard of

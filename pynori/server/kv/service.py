@@ -46,6 +46,7 @@ from pynori.shards.keys import Keys
 _AWAITS_UPGRADE = "the key-value service starts when every node has told its version, and none runs an older one"
 _OUTGROWN = "this node was started from a copy of its files that is older than the other nodes"
 _HAS_LEFT = "this node has the shards of a cluster that it has left"
+_LOST_FOLDER = "node {} has lost its folder Shards. Put that back, or run `pynori cluster resume-voting`."
 
 
 class KvService(Service):
@@ -172,8 +173,11 @@ class KvService(Service):
 
     async def resume_voting(self) -> str:
         """Take the files as they are. Return a warning for the operator, or an empty string."""
-        if self._hosting is not None:
-            return await self._hosting.resume_voting()
+        if (hosting := self._hosting) is not None:
+            warning = await hosting.resume_voting()
+            if hosting is self._hosting:
+                self._look_at_disk(hosting)
+            return warning
         if self._is_behind:
             return "the shards of this node are not open yet. Repeat the command if they do not start to vote."
         return ""
@@ -316,6 +320,8 @@ class KvService(Service):
                 f"the disk of node {self.table.label(hosting.node_id)} has less than {space.refuse_bytes:,} bytes free "
                 "(Storage.FreeSpaceRefusePercent, Storage.FreeSpaceRefuseInMb); reads and deletions continue"
             )
+        if hosting.host.has_lost_only_replica():  # puts to other shards would be lost when the folder is put back
+            reason = _LOST_FOLDER.format(self.table.label(hosting.node_id))
         reason = self.files_lost or reason
         if reason != self._writes_refused:
             self._writes_refused = reason

@@ -2,6 +2,7 @@
 
 import asyncio
 import shutil
+import time
 
 import pytest
 from click.testing import CliRunner
@@ -9,7 +10,8 @@ from click.testing import CliRunner
 import pynori.kv
 from pynori.cli.main import cli
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
-from pynori.errors import HistoryGone, NoLeader, RequestTimeout
+from pynori.cluster.model.shard_terms import term_after
+from pynori.errors import DiskFull, HistoryGone, NoLeader, RequestTimeout
 from tests.system.kv_service.in_process import KEYS, outcome_of, run, settled
 from tests.system.recovery.test_together import command
 from tests.system.scenarios.scenario import Refused
@@ -54,12 +56,24 @@ def check_that_nothing_repeats(node, resume_token, version, fencing_token):
         namespace = kv.namespace("app")
         with namespace.lock("lock") as lock:
             assert lock.token > fencing_token
-        assert version not in [namespace.put("balance", "5") for _ in range(10)]
+        versions = [namespace.put("balance", "5") for _ in range(10)]
+        assert version not in versions
+        assert versions[-1].term < time.time() + 60  # or a further recovery would go back to an earlier term
         with pytest.raises(HistoryGone):
             namespace.watch(prefix="", resume_token=resume_token)
         with namespace.watch(prefix="", resume_token=token_of(namespace)) as changes:
             namespace.put("new", "1")
             assert next(changes).key == b"new"
+
+
+def check_that_nothing_is_served(node):
+    with pynori.kv.connect(f"127.0.0.1:{node.rpc_port}", timeout=60) as kv:
+        unused = kv.namespace("unused")
+        for write in (lambda: unused.put("key", "1"), unused.lock("lock").acquire, lambda: unused.lease(10)):
+            with pytest.raises(DiskFull, match="lost its folder Shards"):
+                write()
+    with pynori.kv.connect(f"127.0.0.1:{node.rpc_port}", timeout=1) as kv, pytest.raises((NoLeader, RequestTimeout)):
+        kv.namespace("app").get("balance", stale=True)
 
 
 @pytest.mark.parametrize("was_revived", (False, True))
@@ -81,6 +95,7 @@ def test_a_single_server_without_files_waits_for_an_operator(tmp_path, was_reviv
             await until(lambda: "shards-lost-files" in node.problems())
             await cluster.stop(node)
         await cluster.start(node)
+        await asyncio.to_thread(check_that_nothing_is_served, node)
         assert await node.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}
         await asyncio.to_thread(check_that_nothing_repeats, node, *remembered)
         assert "shards-lost-files" not in node.problems()
@@ -159,6 +174,14 @@ def test_a_reformed_node_repeats_nothing_in_a_shard_that_it_never_heard_of(tmp_p
         await asyncio.to_thread(check_that_nothing_repeats, a, *remembered)
 
     run(tmp_path, steps)
+
+
+@pytest.mark.parametrize(
+    ("known_term", "now_s", "expected"),
+    ((3, 0, 1_003), (3, 9_000, 1_003), (8_500, 9_000, 9_000), (9_000, 9_000, 9_005), (9_500, 9_000, 10_500)),
+)
+def test_a_skipped_term_passes_only_a_wrong_clock_by_far(known_term, now_s, expected):
+    assert term_after(known_term, 1_000, now_s) == expected
 
 
 def test_a_replacement_beside_a_node_without_files_needs_force_and_then_serves(tmp_path):
