@@ -148,10 +148,10 @@ class Host:
         """Return the shards that may lose writes by `resume_voting`."""
         return self._control.recovery.at_risk()
 
-    def resume_voting(self, least_term: int = 0) -> None:
-        """Lift the recovery guards. The shards at risk skip to `least_term`."""
+    def resume_voting(self, now_s: int = 0) -> None:
+        """Lift the recovery guards. The shards at risk skip to the term `now_s`, the Unix time."""
         if not self._control.is_closed:
-            self._control.recovery.end(least_term)
+            self._control.recovery.end(now_s)
 
     def hand_over(self, is_leaving: bool = True) -> None:
         """Give all leads away, and take none any more; with False, take them again."""

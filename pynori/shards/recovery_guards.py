@@ -80,8 +80,8 @@ class RecoveryGuards:
         forgotten = self.replicas_in_doubt() if self.is_stored else []
         return [shard for shard in forgotten if not any(map(self.guards[shard].is_floor_held_by, running))]
 
-    def end(self, least_term: int = 0) -> None:
-        """Lift the guards without waiting for more reports. The shards at risk skip to `least_term`, the time.
+    def end(self, now_s: int = 0) -> None:
+        """Lift the guards without waiting for more reports. The shards at risk skip to the term `now_s`, the time.
 
         A shard keeps its guard if this node has lost its replica and a running node has the log to rebuild it from.
         """
@@ -93,14 +93,14 @@ class RecoveryGuards:
                 guard.look(node.id, self._members(shard), node.loop.time())
                 if guard.floor is not None and any(map(guard.is_floor_held_by, running)):
                     if was_silent:  # the lost files may have had later terms than any running node knows of
-                        known_term = max(guard.floor.term, self._earlier_shards[shard])
-                        guard.floor = Floor(term_after(known_term, UNCONFIRMED_TERMS, least_term), guard.floor.log)
+                        known_term = max(guard.floor.term, self._known_term(shard))
+                        guard.floor = Floor(term_after(known_term, UNCONFIRMED_TERMS, now_s), guard.floor.log)
                     continue
             guard.end()
-        self._advance(list(self.guards), least_term)
+        self._advance(list(self.guards), now_s)
         for group in map(self._engine.group, at_risk):
-            if group.term < least_term and not group.is_halted:
-                self._roles.enter_term(group, least_term)
+            if group.term < now_s and not group.is_halted:
+                self._roles.enter_term(group, now_s)
                 self._rejoin(group)
 
     def replicas_in_doubt(self) -> list[int]:
@@ -132,6 +132,10 @@ class RecoveryGuards:
         node = self._node
         is_guarded = self.is_stored and shard in self.guards and node.id in node.placement.replicas[shard]
         return is_guarded and not node.groups[shard].last and shard in self._earlier_shards
+
+    def _known_term(self, shard: int) -> int:
+        """Return the last term that the cluster has recorded for a shard that was in use."""
+        return max(self._earlier_shards[shard], self._node.placement.least_term)
 
     def sweep(self) -> None:
         """Ask the peers again for the reports that are missing, and let the shards that are not silent catch up."""
@@ -228,6 +232,6 @@ class RecoveryGuards:
         if guard.floor is not None:
             return guard.floor.term
         if self._has_lost(group.shard) and not group.is_halted:
-            return term_after(max(group.term, self._earlier_shards[group.shard]), UNCONFIRMED_TERMS, now_s)
+            return term_after(max(group.term, self._known_term(group.shard)), UNCONFIRMED_TERMS, now_s)
         may_have_voted = group.term and group.is_member and not group.is_halted
         return term_after(group.term, UNCONFIRMED_TERMS, now_s) if may_have_voted else 0

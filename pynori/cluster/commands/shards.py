@@ -30,7 +30,6 @@ from pynori.cluster.model.shard_table import (
     shard_key,
     zones_of,
 )
-from pynori.cluster.model.shard_terms import term_after
 from pynori.errors import InvalidArgument, LimitExceeded, OperationFailed, RaftConcurrency
 
 
@@ -104,14 +103,15 @@ def revive(view: View, fields: Fields, index: int) -> None:
     Replicas with a term below `least_term` are of the old group; `shards/reforming.py` converts or deletes them.
     """
     plan, nodes = view.get("cluster", PLAN), _members(view)
-    if now_s := fields.get("least_term", 0):
+    if "least_term" in fields:
         levels.note_level(view)
     for shard in fields["shards"]:
         known = view.get("cluster", shard_key(shard))
         able = [each for each in (*known["holders"], *planned(plan, shard)) if each in nodes]
         if is_stranded(known, nodes) and able:
-            known_term = max(known["term"], known.get("least_term", 0))
-            term = max(now_s, term_after(known_term, limits.REFORM_TERM_GAP, now_s))
+            # The whole gap, even past the clock: a replica whose term is not below the result would count as new.
+            known_term = max(known["term"], known.get("least_term", 0), view.get("cluster", LEAST_TERM) or 0)
+            term = max(known_term + limits.REFORM_TERM_GAP, fields.get("least_term", 0))
             changed = {"step": known["step"] + 1, "term": term, "least_term": term}
             view.put("cluster", shard_key(shard), _founded(able[:1], nodes, index) | changed)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-_SHORT_GAP: Final = 5  # for the elections that may have followed a skip to the time, within its first seconds
+SHORT_GAP: Final = 5  # for the elections that may have followed a skip to the time, within its first seconds
 _LEAD_MAX: Final = 60  # a term that is further ahead of the clock says that the clock is wrong
 
 
@@ -16,4 +16,4 @@ def term_after(known_term: int, gap: int, now_s: int) -> int:
     """Return a term that is `gap` above the known one, or less if it would pass the clock. `now_s` is 0 if unknown."""
     if not now_s or known_term > now_s + _LEAD_MAX:
         return known_term + gap
-    return max(known_term + _SHORT_GAP, min(known_term + gap, now_s))
+    return max(known_term + SHORT_GAP, min(known_term + gap, now_s))

@@ -227,7 +227,7 @@ class Hosting:
         self.host.identify(cluster, self._are_all_upgraded(), table.histories)
 
     def _are_all_upgraded(self) -> bool:
-        """A node that has been down since before this one started counts with the version that it had then."""
+        """Return whether all nodes have IDENTITY_LEVEL. One that is down counts with the level that it last told."""
         state = self._around.state
         return state.is_known_to_support(IDENTITY_LEVEL) or state.were_all_upgraded()
 
@@ -254,18 +254,23 @@ class Hosting:
 
         Return a warning if the new history cannot be recorded.
         """
-        state, shards, warning = self._around.state, self.host.shards_at_risk(), ""
-        if shards and (obstacle := await self._note_loss(shards)):
-            warning = f"watchers are not told that writes may be lost, and must read their keys again: {obstacle}"
-            log.warn("shards", warning)
-        least_term = 0 if state.nodes_below(IDENTITY_LEVEL) else int(self._around.clock.now().timestamp())
-        self.host.resume_voting(least_term)
+        noted: set[int] = set()
+        obstacle = ""
+        while not obstacle and (shards := set(self.host.shards_at_risk()) - noted):  # a node may fail meanwhile
+            obstacle = await self._note_loss(sorted(shards))
+            noted |= shards
+        now_s = int(self._around.clock.now().timestamp())
+        self.host.resume_voting(now_s if self._are_all_upgraded() else 0)
+        if not obstacle:
+            return ""
+        warning = f"writes may be lost, and watchers are not told, so they must read their keys again: {obstacle}"
+        log.warn("shards", warning)
         return warning
 
     async def _note_loss(self, shards: list[int]) -> str:
         """Return why the cluster has not recorded it, if so."""
         if not self._are_all_upgraded():
-            return "a node may run an older version"
+            return "a node may run an older version. Fencing tokens may therefore fall too."
         try:
             await self._around.state.driver.propose("shards.note_loss", {"shards": shards})
         except PynoriError as error:
@@ -326,7 +331,7 @@ def _open_files(
 def _end_old_groups(
     disk: LsmDisk, origin: Origin, node_id: int, revived: dict[int, Revival], earlier: dict[int, Revival]
 ) -> None:
-    """Leave out the shards that were revived before the files were lost, since they may have had keys since. Blocks."""
+    """Call `end_old_groups`, but not for shards that were revived earlier and have lost their files since. Blocks."""
     if origin is Origin.COPIED or is_in_doubt(disk):
         lost = {shard: term for shard, (term, _) in earlier.items() if reach_of(disk, shard) is None}
         revived = {shard: (term, replicas) for shard, (term, replicas) in revived.items() if term != lost.get(shard)}

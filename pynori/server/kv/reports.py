@@ -11,6 +11,7 @@ from collections.abc import Collection
 
 from pynori import limits
 from pynori.cluster.model import topology
+from pynori.cluster.model.shard_terms import SHORT_GAP
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import PynoriError
@@ -20,7 +21,7 @@ from pynori.server.kv.table import ShardTable
 from pynori.server.kv.views import Views
 from pynori.server.kv.waiting import Outcome
 from pynori.shards.host import Host
-from pynori.shards.types import Members
+from pynori.shards.types import Members, ShardStatus
 
 
 class Reports:
@@ -96,19 +97,20 @@ class Reports:
         entry = self._table.started.get(shard)
         return entry is not None and entry["leader"] != self._node_id and self._node_id in entry["holders"]
 
+    def _is_untold(self, status: ShardStatus) -> bool:
+        """Return whether this node leads a shard, and the cluster knows another leader or a far earlier term."""
+        entry = self._table.started.get(status.shard)
+        if entry is None or not status.is_leader:
+            return False
+        least_step = SHORT_GAP if entry["leader"] == self._node_id else 1
+        return bool(status.term >= entry["term"] + least_step)
+
     async def _tell_leaders(self) -> None:
-        started = self._table.started
         while True:
             await self._has_leaders.wait()
             await asyncio.sleep(limits.SHARD_REPORT_MS / 1_000)
             self._has_leaders.clear()
-            led = (shard for shard, leader in enumerate(self._host.leaders()) if leader == self._node_id)
-            untold = {shard for shard in led if shard in started and started[shard]["leader"] != self._node_id}
-            terms = [
-                (each.shard, each.term)
-                for each in (self._host.status() if untold else ())
-                if each.shard in untold and each.is_leader and each.term > started[each.shard]["term"]
-            ]
+            terms = [(status.shard, status.term) for status in self._host.status() if self._is_untold(status)]
             try:
                 if terms:
                     await self._state.driver.propose("shards.lead", {"id": self._node_id, "shards": terms})

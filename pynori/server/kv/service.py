@@ -46,6 +46,7 @@ from pynori.shards.keys import Keys
 _AWAITS_UPGRADE = "the key-value service starts when every node has told its version, and none runs an older one"
 _OUTGROWN = "this node was started from a copy of its files that is older than the other nodes"
 _HAS_LEFT = "this node has the shards of a cluster that it has left"
+_NOT_OPEN = "the shards of this node were not open. Repeat the command if they do not start to vote."
 _LOST_FOLDER = "node {} has lost its folder Shards. Put that back, or run `pynori cluster resume-voting`."
 
 
@@ -173,14 +174,13 @@ class KvService(Service):
 
     async def resume_voting(self) -> str:
         """Take the files as they are. Return a warning for the operator, or an empty string."""
-        if (hosting := self._hosting) is not None:
-            warning = await hosting.resume_voting()
-            if hosting is self._hosting:
-                self._look_at_disk(hosting)
-            return warning
-        if self._is_behind:
-            return "the shards of this node are not open yet. Repeat the command if they do not start to vote."
-        return ""
+        if (hosting := self._hosting) is None:
+            return _NOT_OPEN if self._is_behind else ""
+        warning = await hosting.resume_voting()
+        if hosting is not self._hosting:
+            return _NOT_OPEN
+        self._look_at_disk(hosting)
+        return warning
 
     # ------------------------------------------------------------ life
 
@@ -355,7 +355,8 @@ class KvService(Service):
         if self._claim.holds:
             text = f"this node serves no keys: {CLAIMED}"
             found.append(Problem("shards-claimed", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
-        if self._writes_refused and not self.files_lost:
+        has_lost_files = self.files_lost or (self._hosting is not None and self._hosting.host.has_lost_only_replica())
+        if self._writes_refused and not has_lost_files:
             advice = "Free disk space. Meanwhile puts succeed in the shards whose other replicas are a majority."
             found.append(Problem("shards-disk", f"this node stores no puts: {self._writes_refused}", advice))
         return found + health.problems(self._around, self._hosting) + self.schedules.problems()

@@ -1,6 +1,7 @@
 """A replica that has lost its files counts for nothing: no key is given up until an operator says so."""
 
 import asyncio
+import contextlib
 import shutil
 import time
 
@@ -10,7 +11,7 @@ from click.testing import CliRunner
 import pynori.kv
 from pynori.cli.main import cli
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
-from pynori.cluster.model.shard_terms import term_after
+from pynori.cluster.model.shard_terms import SHORT_GAP, term_after
 from pynori.errors import DiskFull, HistoryGone, NoLeader, RequestTimeout
 from tests.system.kv_service.in_process import KEYS, outcome_of, run, settled
 from tests.system.recovery.test_together import command
@@ -98,7 +99,7 @@ def test_a_single_server_without_files_waits_for_an_operator(tmp_path, was_reviv
         await asyncio.to_thread(check_that_nothing_is_served, node)
         assert await node.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}
         await asyncio.to_thread(check_that_nothing_repeats, node, *remembered)
-        assert "shards-lost-files" not in node.problems()
+        assert not node.problems().keys() & {"shards-lost-files", "shards-disk"}
 
     run(tmp_path, steps)
 
@@ -156,6 +157,40 @@ def test_a_loss_that_the_cluster_cannot_record_is_reported(tmp_path):
         await cluster.start(a)
         await until(a.kv.shards_in_doubt)
         assert "must read their keys again" in (await a.ask("POST", "/admin/cluster/resume-voting"))["Warning"]
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize("loses_files", (False, True))
+def test_a_second_recovery_continues_above_the_terms_of_a_power_cut(tmp_path, loses_files):
+    async def steps(cluster):
+        a, b = await cluster.of(2)
+        await asyncio.to_thread(remember, a)
+        await settled(a)
+        await a.ask("DELETE", "/admin/cluster/node?nodeTag=B&force=true")
+        await until(a.kv.table.revived)
+        await cluster.stop(b)
+        c = await cluster.join(a)
+        await until(lambda: len(a.kv.table.nodes) == 2)
+        await settled(a)
+        for node in (a, c):
+            node.kv.hosting().host.doubt(0.0)  # as at the end of the wait after a power cut
+        _, version, fencing_token = await asyncio.to_thread(remember, a)
+        await until(lambda: all(entry["term"] >= version.term - SHORT_GAP for entry in a.kv.table.started.values()))
+        if loses_files:
+            await c.state.driver.read_barrier()
+            for node in (a, c):
+                await cluster.stop(node)
+                move_shards_away(node)
+            await cluster.start(a, c)
+            await until(lambda: all("shards-lost-files" in node.problems() for node in (a, c)))
+            for node in (a, c):
+                await node.ask("POST", "/admin/cluster/resume-voting")
+        else:
+            await a.ask("DELETE", f"/admin/cluster/node?nodeTag={c.state.node_tag}&force=true")
+            await cluster.stop(c)
+            await until(lambda: all(term > version.term for term, _ in a.kv.table.revived().values()))
+        assert (await asyncio.to_thread(remember, a))[2] > fencing_token
 
     run(tmp_path, steps)
 
@@ -223,6 +258,8 @@ def test_a_majority_without_files_waits_for_them_or_for_an_operator(tmp_path, is
 
         if is_loss_accepted:
             assert await a.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}
+            with contextlib.suppress(NoLeader, RequestTimeout):  # a replica that is still empty must not answer
+                assert (await outcome_of(lambda done: a.kv.store.get(b"key-1", done, 1_000, stale=True))).found
             await b.ask("POST", "/admin/cluster/resume-voting")
             assert await a.get(KEYS) == KEYS
             await until(lambda: all(status.term > UNCONFIRMED_TERMS for status in c.statuses()))
