@@ -103,7 +103,7 @@ class Host:
         node.on_search()
 
     def refuse_writes(self, reason: str) -> None:
-        """Take no puts on this node for lack of space; with "", take them again.
+        """Take no puts on this node, such as for lack of space; with "", take them again.
 
         Its shards go on without it where most of their voters are healthy. In the others, puts fail with the reason.
         """

@@ -105,33 +105,40 @@ class RecoveryGuards:
 
     def replicas_in_doubt(self) -> list[int]:
         """Return the shards in doubt of which this node has a replica, or should have one."""
-        node, records = self._node, self._replicas.records
+        records = self._replicas.records
         return [
             shard
             for shard in sorted(self.guards)
-            if node.id in node.placement.replicas[shard] or (shard in records and records[shard].voters)
+            if self._own_replica_sets(shard) or (shard in records and records[shard].voters)
         ]
 
     def has_lost_majority(self, shard: int) -> bool:
         """Return whether this node is among a majority of a shard's replicas that have lost their files."""
         if not (self._has_lost(shard) and self.guards[shard].is_silent):
             return False
+        return any(self._is_majority_lost(shard, replicas) for replicas in self._own_replica_sets(shard))
+
+    def _is_majority_lost(self, shard: int, replicas: tuple[int, ...]) -> bool:
         node = self._node
-        replicas = node.placement.replicas[shard]
         if len(replicas) == 1:
             return not node.groups[shard].term  # a shard that was made to start empty has a term
         return 2 * len({node.id, *self._lost_at.get(shard, ())}.intersection(replicas)) > len(replicas)
 
     def has_lost_only_replica(self) -> bool:
         """Return whether this node has lost the files of a shard that has no other replica."""
-        replicas = self._node.placement.replicas
-        return any(len(replicas[shard]) == 1 and self.has_lost_majority(shard) for shard in self.guards)
+        alone = (self._node.id,)
+        return any(alone in self._own_replica_sets(shard) and self.has_lost_majority(shard) for shard in self.guards)
+
+    def _own_replica_sets(self, shard: int) -> list[tuple[int, ...]]:
+        """Return the voters that a shard should have and those that it moves from, as far as they include this node."""
+        node = self._node
+        replica_sets = node.placement.replicas[shard], node.placement.origins.get(shard, ())
+        return [replicas for replicas in replica_sets if node.id in replicas]
 
     def _has_lost(self, shard: int) -> bool:
         """Return whether this node should have a replica of a shard that was in use, but has no log of it."""
-        node = self._node
-        is_guarded = self.is_stored and shard in self.guards and node.id in node.placement.replicas[shard]
-        return is_guarded and not node.groups[shard].last and shard in self._earlier_shards
+        is_guarded = self.is_stored and shard in self.guards and bool(self._own_replica_sets(shard))
+        return is_guarded and not self._node.groups[shard].last and shard in self._earlier_shards
 
     def _known_term(self, shard: int) -> int:
         """Return the last term that the cluster has recorded for a shard that was in use."""
@@ -221,6 +228,7 @@ class RecoveryGuards:
         """Return this node and those that have a replica of the shard, or should have one."""
         node, placement = self._node, self._node.placement
         named = {*node.groups[shard].membership.members(), *placement.replicas[shard]}
+        named.update(placement.origins.get(shard, ()))
         return placement.nodes & named | {node.id}
 
     def _forgotten_term(self, group: Group, guard: VoteGuard, now_s: int) -> int:

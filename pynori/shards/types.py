@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
@@ -66,12 +66,14 @@ class Placement:
     replicas: by shard, the voters that it should have, the preferred leader first.
     nodes: all nodes that run a host.
     least_term: below which no leader is elected, so that versions differ from those of an earlier cluster.
+    origins: for each shard that is moving, the voters that it had before.
     """
 
     founders: Sequence[tuple[int, ...]]
     replicas: Sequence[tuple[int, ...]]
     nodes: frozenset[int]
     least_term: int = 0
+    origins: Mapping[int, tuple[int, ...]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

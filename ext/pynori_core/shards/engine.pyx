@@ -470,7 +470,7 @@ cdef class Engine(Frames):
         """Return whether stale reads are served here. A replica that lags serves them only while it has no leader."""
         if group.is_halted or not (group.is_leader or group.is_local):
             return False
-        if not group.last:  # its files may be lost, and other replicas may have keys
+        if not group.applied:  # its files may be lost, and other replicas may have keys
             return False
         return group.is_leader or not self.is_lagging or group.route is None or group.route.is_down
 

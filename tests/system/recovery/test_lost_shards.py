@@ -195,6 +195,40 @@ def test_a_second_recovery_continues_above_the_terms_of_a_power_cut(tmp_path, lo
     run(tmp_path, steps)
 
 
+@pytest.mark.parametrize(("node_count", "factor"), ((1, 3), (1, 1), (3, 3)))
+def test_a_new_node_does_not_end_the_wait_for_lost_files(tmp_path, node_count, factor):
+    async def steps(cluster):
+        nodes = await cluster.of(node_count)
+        first, losers = nodes[0], nodes[:2]
+        await first.put(KEYS)
+        await settled(first)
+        for node in nodes:
+            await node.state.driver.read_barrier()
+        for node in nodes:
+            await cluster.stop(node)
+        for node in losers:
+            move_shards_away(node)
+        await cluster.start(*nodes)
+        await until(lambda: all("shards-lost-files" in node.problems() for node in losers))
+        new = await cluster.add(seed_nodes=(first.listener.address.host_and_port,))
+        await until(lambda: first.kv.table.moving and new.kv.table.moving)
+
+        reads = (outcome_of(lambda done, key=key: new.kv.store.get(key, done, 3_000)) for key in KEYS)
+        await new.kv.wait_until_serving(30_000)
+        outcomes = await asyncio.gather(*reads, return_exceptions=True)
+        assert all(isinstance(outcome, NoLeader | RequestTimeout) for outcome in outcomes)
+        assert all(len(node.kv.hosting().host.summary().lost) == 16 for node in losers)
+
+        for node in losers:
+            await node.ask("POST", "/admin/cluster/resume-voting")
+        await new.put(later := dict.fromkeys(KEYS, b"later"))
+        await settled(first)
+        assert await first.get(KEYS) == later
+        assert len(first.kv.table.histories) == 16
+
+    run(tmp_path, steps, replication_factor=factor)
+
+
 def test_a_reformed_node_repeats_nothing_in_a_shard_that_it_never_heard_of(tmp_path):
     async def steps(cluster):
         a, b, _ = nodes = await cluster.of(3)
