@@ -141,8 +141,8 @@ class Host:
         self._control.recovery.begin(wait_ms)
         self._control.flags_changed()
 
-    def has_lost_only_replica(self) -> bool:
-        return self._control.recovery.has_lost_only_replica()
+    def waits_for_files(self) -> bool:
+        return self._control.recovery.waits_for_files()
 
     def shards_at_risk(self) -> list[int]:
         """Return the shards that may lose writes by `resume_voting`."""
@@ -170,6 +170,10 @@ class Host:
     def members(self, shard: int, done: Callable[[Members | PynoriError], object], timeout_ms: float = 0) -> None:
         """The membership of a shard, which must exist, as its leader confirms it."""
         self._node.members(shard, done, seconds_of(timeout_ms))
+
+    def position(self, shard: int, done: Callable[[int | PynoriError], object]) -> None:
+        """The index up to which the leader of a shard, which must exist, has applied its log."""
+        self._control.watches.locate(shard, done)
 
     def transfer(
         self, shard: int, node_id: int, done: Callable[[PynoriError | None], object], timeout_ms: float = 0

@@ -124,10 +124,18 @@ class RecoveryGuards:
             return not node.groups[shard].term  # a shard that was made to start empty has a term
         return 2 * len({node.id, *self._lost_at.get(shard, ())}.intersection(replicas)) > len(replicas)
 
-    def has_lost_only_replica(self) -> bool:
-        """Return whether this node has lost the files of a shard that has no other replica."""
-        alone = (self._node.id,)
-        return any(alone in self._own_replica_sets(shard) and self.has_lost_majority(shard) for shard in self.guards)
+    def waits_for_files(self) -> bool:
+        """Return whether some shard waits for the lost files of this node, or else for an operator."""
+        return any(map(self.has_lost_majority, self.guards))
+
+    def _may_wait_for_files(self, shard: int) -> bool:
+        """Return whether a shard has lost its majority, or a running member has yet to say whether it has its files."""
+        if not (self._has_lost(shard) and self.guards[shard].is_silent):
+            return False
+        members = self._members(shard) - self._lost_at.get(shard, set())
+        running = [peer.id for peer in self._node.others() if peer.id in members and not peer.is_down]
+        is_undecided = any(shard in self._unheard.get(peer_id, (shard,)) for peer_id in running)
+        return is_undecided or self.has_lost_majority(shard)
 
     def _own_replica_sets(self, shard: int) -> list[tuple[int, ...]]:
         """Return the voters that a shard should have and those that it moves from, as far as they include this node."""
@@ -205,10 +213,13 @@ class RecoveryGuards:
     def _advance(self, shards: list[int], now_s: int = 0) -> None:
         """Advance the guards of these shards: end the silence where enough is known, and drop finished guards."""
         node, placement, now = self._node, self._node.placement, self._node.loop.time()
+        # Puts to new shards would be lost if the folder is put back, so those wait until the node refuses puts.
+        holds_new_shards = not node.low_disk and any(map(self._may_wait_for_files, self.guards))
         for shard in shards:
             group, guard = node.groups[shard], self.guards[shard]
             guard.forget_removed(placement.nodes)
-            if not self.has_lost_majority(shard):
+            is_held = holds_new_shards and shard not in self._earlier_shards
+            if not (is_held or self.has_lost_majority(shard)):
                 guard.look(node.id, self._members(shard), now)
             was_silent = group.is_silent
             if was_silent and not guard.is_silent:

@@ -189,6 +189,10 @@ class Watches:
             self._engine.submit(shard, READ, query, located, _decode_position, _WAIT_S)
         self._count_located(watch)
 
+    def locate(self, shard: int, done: Callable[[int | PynoriError], object]) -> None:
+        """Ask the leader of a shard for its position."""
+        self._engine.submit(shard, READ, _POSITION, done, _decode_position, _WAIT_S)
+
     def _located(self, watch: Watch, shard: int, begins_now: bool, position: int | PynoriError) -> None:
         if watch.is_over:
             return
@@ -341,7 +345,7 @@ class Watches:
 
     def _fed(self, shard: int, after: int, changes: _Changes | PynoriError) -> None:
         if isinstance(changes, HistoryGone) and self.feeds.get(shard) == after:
-            self._engine.submit(shard, READ, _POSITION, partial(self._skip, shard, after), _decode_position, _WAIT_S)
+            self.locate(shard, partial(self._skip, shard, after))
             return
         self._reading.discard(shard)
         has_more = self.feeds.get(shard) != after  # it has ended, or begun again

@@ -320,7 +320,7 @@ class KvService(Service):
                 f"the disk of node {self.table.label(hosting.node_id)} has less than {space.refuse_bytes:,} bytes free "
                 "(Storage.FreeSpaceRefusePercent, Storage.FreeSpaceRefuseInMb); reads and deletions continue"
             )
-        if hosting.host.has_lost_only_replica():  # puts to other shards would be lost when the folder is put back
+        if hosting.host.waits_for_files():  # puts to other shards would be lost when the folder is put back
             reason = _LOST_FOLDER.format(self.table.label(hosting.node_id))
         reason = self.files_lost or reason
         if reason != self._writes_refused:
@@ -355,7 +355,7 @@ class KvService(Service):
         if self._claim.holds:
             text = f"this node serves no keys: {CLAIMED}"
             found.append(Problem("shards-claimed", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
-        has_lost_files = self.files_lost or (self._hosting is not None and self._hosting.host.has_lost_only_replica())
+        has_lost_files = self.files_lost or (self._hosting is not None and self._hosting.host.waits_for_files())
         if self._writes_refused and not has_lost_files:
             advice = "Free disk space. Meanwhile puts succeed in the shards whose other replicas are a majority."
             found.append(Problem("shards-disk", f"this node stores no puts: {self._writes_refused}", advice))

@@ -40,6 +40,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     tries: dict[int, int]  # by shard, the try that is whole
     key_mark: str
     highest_term: int = 0  # of its shards; earlier versions do not tell it
+    positions: dict[int, int] = {}  # by shard, an index that it had reached; earlier versions do not tell them
 
     def has(self, shard: int) -> bool:
         return self.is_whole or shard in self.tries

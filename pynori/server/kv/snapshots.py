@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from itertools import islice
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from pynori import limits
 from pynori.backup.destinations import Destination, Folder
@@ -50,6 +50,11 @@ class Made:
     address: str
     shards: int
     size_bytes: int
+
+
+class _Reached(NamedTuple):
+    term: int
+    index: int
 
 
 class _Job:
@@ -127,9 +132,7 @@ class Snapshots:
     ) -> Made:  # fmt: skip
         """shard: None for all."""
         around = self._around
-        self._hosting()
-        if shard is not None:
-            check_shard(around, shard)
+        self._check_files(shard)
         if key is not None:
             require_extra("security", "An encrypted snapshot")
         began = around.clock.now()
@@ -138,19 +141,20 @@ class Snapshots:
         name = snapshot_files.file_name(began, shard, task_mark)
         writer = Writer(destination, name, key)
         tries: dict[int, int] = {}
-        highest_term = 0
+        reached: dict[int, _Reached] = {}
         with self._job() as job:
             try:
                 await job.do(writer.begin)
                 for each in shards:
-                    is_used = each in around.table.started
-                    tries[each], term = await self._export(job, writer, each) if is_used else (0, 0)
-                    highest_term = max(highest_term, term)
+                    tries[each] = 0
+                    if each in around.table.started:
+                        tries[each], reached[each] = await self._export(job, writer, each)
                     progress(len(tries), len(shards))
                 summary = Summary(
                     made_at=began, cluster=around.state.topology_id, shard_count=around.shard_count,
                     is_whole=shard is None, tries=tries, key_mark=mark_of(key), shards_format=writer.format,
-                    highest_term=highest_term,
+                    highest_term=max((each.term for each in reached.values()), default=0),
+                    positions={number: each.index for number, each in reached.items()},
                 )  # fmt: skip
                 await job.do(writer.finish, summary)
             except BaseException as error:
@@ -160,8 +164,19 @@ class Snapshots:
         log.info("snapshots", f"{made.address} has {made.shards} shards in {made.size_bytes:,} bytes")
         return made
 
-    async def _export(self, job: _Job, writer: Writer, shard: int) -> tuple[int, int]:
-        """Returns the number of the try that is whole, and the shard's term after it."""
+    def _check_files(self, shard: int | None) -> None:
+        """Raise an error unless the shard, or with None every shard, exists and does not wait for lost files here."""
+        lost = self._hosting().host.summary().lost
+        if shard is not None:
+            check_shard(self._around, shard)
+        if waiting := [each for each in lost if shard in (None, each)]:
+            raise Unavailable(
+                f"most replicas of shard {waiting[0]} have lost their files. First restart those nodes with their "
+                "folders Shards, or run `pynori cluster resume-voting`."
+            )
+
+    async def _export(self, job: _Job, writer: Writer, shard: int) -> tuple[int, _Reached]:
+        """Returns the number of the try that is whole, and how far the shard has got after it."""
         attempt = 0
         while True:
             attempt += 1
@@ -169,11 +184,17 @@ class Snapshots:
                 async with contextlib.aclosing(self._parts_of(shard)) as parts:
                     async for part in parts:
                         await job.do(writer.add, shard, attempt, part)
-                return attempt, (await members_of(self._hosting().host, shard)).term
+                members = await members_of(self._hosting().host, shard)
+                return attempt, _Reached(members.term, await self._position(shard))
             except (Unavailable, RequestTimeout) as error:
                 if attempt == limits.SHARD_EXPORT_TRIES_MAX:
                     raise Unavailable(f"shard {shard} cannot be read: {error.message}") from error
                 await asyncio.sleep(attempt * limits.SHARD_REPORT_MS / 1_000)
+
+    async def _position(self, shard: int) -> int:
+        outcome = Outcome[int]()
+        self._hosting().host.position(shard, outcome)
+        return await outcome.next()
 
     async def _parts_of(self, shard: int) -> AsyncGenerator[bytes, None]:
         outcome: Outcome[bytes | None] = Outcome()
@@ -198,9 +219,7 @@ class Snapshots:
     ) -> Made:  # fmt: skip
         """Replace a shard, or for None all that the snapshot has. name: "" for the newest snapshot at the source."""
         around = self._around
-        self._hosting()
-        if shard is not None:
-            check_shard(around, shard)
+        self._check_files(shard)
         if key is not None:
             require_extra("security", "An encrypted snapshot")
         with self._job() as job:
@@ -249,8 +268,15 @@ class Snapshots:
         state = self._around.state
         if summary.shards_format > 1 or await state.supports(IDENTITY_LEVEL):
             await upgrade(state)
-            if summary.cluster != state.topology_id:
+            if summary.cluster != state.topology_id or await self._is_behind(summary, shards):
                 await self._leave_foreign_terms(shards, summary, is_whole)
+
+    async def _is_behind(self, summary: Summary, shards: list[int]) -> bool:
+        """Return whether the cluster has forgotten some of its own snapshot, as after a start from old files."""
+        for shard in filter(summary.positions.__contains__, shards):
+            if shard not in self._around.table.started or await self._position(shard) < summary.positions[shard]:
+                return True
+        return False
 
     async def _leave_foreign_terms(self, shards: list[int], summary: Summary, is_whole: bool) -> None:
         """Make sure that no version of the snapshot's cluster is also one here, and so satisfies a condition.

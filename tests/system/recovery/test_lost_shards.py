@@ -229,6 +229,60 @@ def test_a_new_node_does_not_end_the_wait_for_lost_files(tmp_path, node_count, f
     run(tmp_path, steps, replication_factor=factor)
 
 
+@pytest.mark.parametrize("lost_count", (2, 3))
+def test_unused_shards_take_no_puts_that_the_returning_folders_would_discard(tmp_path, lost_count):
+    def put(node):
+        with connect(node) as kv:
+            return kv.namespace("unused").put("key", "1")
+
+    async def steps(cluster):
+        nodes = await cluster.of(3)
+        await until(lambda: len(nodes[0].kv.table.nodes) == 3)
+        await asyncio.to_thread(remember, nodes[0])
+        await until(lambda: all(node.replicas() and node.kv.table.started for node in nodes))
+        for node in nodes:
+            await cluster.stop(node)
+        folders = {node: move_shards_away(node) for node in nodes[:lost_count]}
+        await cluster.start(*nodes)
+        with pytest.raises(DiskFull):
+            await asyncio.to_thread(put, nodes[2])
+        await until(lambda: all("shards-lost-files" in node.problems() for node in folders))
+        with pytest.raises(Refused, match="have lost their files"):
+            await nodes[0].operate("snapshot", LocalSettings={"FolderPath": str(tmp_path / "snapshots")})
+
+        for node, folder in folders.items():
+            await cluster.stop(node)
+            shutil.rmtree(node.directory / "Shards")
+            shutil.move(folder, node.directory / "Shards")
+        await cluster.start(*folders)
+        await asyncio.to_thread(remember, nodes[0])
+        await asyncio.to_thread(put, nodes[0])
+
+    run(tmp_path, steps)
+
+
+def test_a_restore_onto_older_files_repeats_no_version(tmp_path):
+    async def steps(cluster):
+        node = await cluster.add()
+        place = {"FolderPath": str(tmp_path / "snapshots")}
+        await asyncio.to_thread(remember, node)
+        await cluster.stop(node)
+        image = shutil.copytree(node.directory, tmp_path / "image")
+        await cluster.start(node)
+        for _ in range(3):
+            _, version, fencing_token = await asyncio.to_thread(remember, node)
+        await node.operate("snapshot", LocalSettings=place)
+        await cluster.stop(node)
+        shutil.rmtree(node.directory)
+        shutil.move(image, node.directory)
+        await cluster.start(node)
+        await node.operate("restore", LocalSettings=place, Replace=True)
+        _, new_version, new_token = await asyncio.to_thread(remember, node)
+        assert new_version.term > version.term and new_token > fencing_token
+
+    run(tmp_path, steps)
+
+
 def test_a_reformed_node_repeats_nothing_in_a_shard_that_it_never_heard_of(tmp_path):
     async def steps(cluster):
         a, b, _ = nodes = await cluster.of(3)
