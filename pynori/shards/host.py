@@ -172,7 +172,7 @@ class Host:
         self._node.members(shard, done, seconds_of(timeout_ms))
 
     def position(self, shard: int, done: Callable[[int | PynoriError], object]) -> None:
-        """The index up to which the leader of a shard, which must exist, has applied its log."""
+        """Ask how far the leader of a shard, which must exist, has applied its log."""
         self._control.watches.locate(shard, done)
 
     def transfer(

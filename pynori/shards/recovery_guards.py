@@ -114,7 +114,7 @@ class RecoveryGuards:
 
     def has_lost_majority(self, shard: int) -> bool:
         """Return whether this node is among a majority of a shard's replicas that have lost their files."""
-        if not (self._has_lost(shard) and self.guards[shard].is_silent):
+        if not self._may_wait_for_files(shard):
             return False
         return any(self._is_majority_lost(shard, replicas) for replicas in self._own_replica_sets(shard))
 
@@ -129,18 +129,13 @@ class RecoveryGuards:
         return any(map(self.has_lost_majority, self.guards))
 
     def _may_wait_for_files(self, shard: int) -> bool:
-        """Return whether a shard has lost its majority, or a running member has yet to say whether it has its files."""
-        if not (self._has_lost(shard) and self.guards[shard].is_silent):
-            return False
-        members = self._members(shard) - self._lost_at.get(shard, set())
-        running = [peer.id for peer in self._node.others() if peer.id in members and not peer.is_down]
-        is_undecided = any(shard in self._unheard.get(peer_id, (shard,)) for peer_id in running)
-        return is_undecided or self.has_lost_majority(shard)
+        """Return whether this node has lost a replica, and does not know yet that the others can rebuild it."""
+        return self._has_lost(shard) and self.guards[shard].is_silent
 
     def _own_replica_sets(self, shard: int) -> list[tuple[int, ...]]:
         """Return the voters that a shard should have and those that it moves from, as far as they include this node."""
         node = self._node
-        replica_sets = node.placement.replicas[shard], node.placement.origins.get(shard, ())
+        replica_sets = node.placement.replicas[shard], node.placement.moving_from.get(shard, ())
         return [replicas for replicas in replica_sets if node.id in replicas]
 
     def _has_lost(self, shard: int) -> bool:
@@ -213,7 +208,8 @@ class RecoveryGuards:
     def _advance(self, shards: list[int], now_s: int = 0) -> None:
         """Advance the guards of these shards: end the silence where enough is known, and drop finished guards."""
         node, placement, now = self._node, self._node.placement, self._node.loop.time()
-        # Puts to new shards would be lost if the folder is put back, so those wait until the node refuses puts.
+        # Puts to new shards would be lost if the folder is put back, so those stay silent. The service calls
+        # `Host.refuse_writes` once it sees `waits_for_files`; from then on they may speak, to give the reason.
         holds_new_shards = not node.low_disk and any(map(self._may_wait_for_files, self.guards))
         for shard in shards:
             group, guard = node.groups[shard], self.guards[shard]
@@ -239,7 +235,7 @@ class RecoveryGuards:
         """Return this node and those that have a replica of the shard, or should have one."""
         node, placement = self._node, self._node.placement
         named = {*node.groups[shard].membership.members(), *placement.replicas[shard]}
-        named.update(placement.origins.get(shard, ()))
+        named.update(placement.moving_from.get(shard, ()))
         return placement.nodes & named | {node.id}
 
     def _forgotten_term(self, group: Group, guard: VoteGuard, now_s: int) -> int:

@@ -200,7 +200,7 @@ class Routing:
         for peer in low:
             self._engine.notify(peer, True)  # its next frame says whether that is still so
         names = " and ".join(f"node {node.name_of(peer.id)}" for peer in low)
-        return f"too few replicas of shard {group.shard} have disk space. Free some on {names}, or see /health there."
+        return f"too few replicas of shard {group.shard} have disk space and their files. See /health on {names}."
 
     def _is_repeated(self, group: Group, call: Call) -> bool:
         for index in range(group.last, max(call.after, group.before), -1):

@@ -66,14 +66,14 @@ class Placement:
     replicas: by shard, the voters that it should have, the preferred leader first.
     nodes: all nodes that run a host.
     least_term: below which no leader is elected, so that versions differ from those of an earlier cluster.
-    origins: for each shard that is moving, the voters that it had before.
+    moving_from: for each shard that is moving, the voters that it had before.
     """
 
     founders: Sequence[tuple[int, ...]]
     replicas: Sequence[tuple[int, ...]]
     nodes: frozenset[int]
     least_term: int = 0
-    origins: Mapping[int, tuple[int, ...]] = field(default_factory=dict)
+    moving_from: Mapping[int, tuple[int, ...]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)

@@ -114,9 +114,10 @@ def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
     if shards.lost:
         text = f"most replicas of {_named(shards.lost)} have lost their files, so their keys are not served"
         advice = (
-            "Stop the nodes that report this, and put their folders Shards back. If those are lost, start any other "
-            "nodes first, and then run `pynori cluster resume-voting` against each node that reports this. A shard "
-            "goes on from the other replicas if all of them run. Otherwise it starts empty."
+            "Stop the nodes that report this, and replace their new folders Shards with the old ones. Keep the other "
+            "nodes running. If the old folders are lost, start any other nodes first, and then run `pynori cluster "
+            "resume-voting` against each node that reports this. A shard goes on from the other replicas if all of "
+            "them run. Otherwise it starts empty."
         )
         yield Problem("shards-lost-files", text, advice, severity=Severity.CRITICAL)
     if doubted := sorted(set(shards.in_doubt).difference(shards.lost)):

@@ -85,7 +85,7 @@ class Hosting:
         self._revival_count = revival_count
         self._founders: list[tuple[int, ...]] = [()] * self.shard_count
         self._replicas: list[tuple[int, ...]] = [()] * self.shard_count
-        self._origins: dict[int, tuple[int, ...]] = {}
+        self._moving_from: dict[int, tuple[int, ...]] = {}
         self._read(() if self.is_outdated else around.table.started)
         self._peers: dict[int, str] = {}
         self._alive: dict[int, bool] = {}
@@ -183,16 +183,16 @@ class Hosting:
                 self._founders[shard] = self._founders[shard] or tuple(table.started[shard]["founders"])
                 self._replicas[shard] = wanted
                 has_changed = True
-            origin = tuple(table.started[shard]["replicas"]) if shard in table.moving else None
-            has_changed |= origin != self._origins.pop(shard, None)
-            if origin is not None:
-                self._origins[shard] = origin
+            earlier = tuple(table.started[shard]["replicas"]) if shard in table.moving else None
+            has_changed |= earlier != self._moving_from.pop(shard, None)
+            if earlier is not None:
+                self._moving_from[shard] = earlier
         return has_changed
 
     def _placement(self) -> Placement:
         table = self._around.table
         founders, replicas = tuple(self._founders), tuple(self._replicas)
-        return Placement(founders, replicas, frozenset(table.nodes), table.least_term, dict(self._origins))
+        return Placement(founders, replicas, frozenset(table.nodes), table.least_term, dict(self._moving_from))
 
     def look(self) -> None:
         """Tell the host where the other nodes are, which of them live, and whether this node's files are old."""

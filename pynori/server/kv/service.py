@@ -47,7 +47,7 @@ _AWAITS_UPGRADE = "the key-value service starts when every node has told its ver
 _OUTGROWN = "this node was started from a copy of its files that is older than the other nodes"
 _HAS_LEFT = "this node has the shards of a cluster that it has left"
 _NOT_OPEN = "the shards of this node were not open. Repeat the command if they do not start to vote."
-_LOST_FOLDER = "node {} has lost its folder Shards. Restart it with that folder, or run `pynori cluster resume-voting`."
+_LOST_FOLDER = "node {} has lost its folder Shards. See /health there for what to do."
 
 
 class KvService(Service):

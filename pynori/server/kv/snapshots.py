@@ -54,7 +54,7 @@ class Made:
 
 class _Reached(NamedTuple):
     term: int
-    index: int
+    position: int
 
 
 class _Job:
@@ -153,8 +153,8 @@ class Snapshots:
                 summary = Summary(
                     made_at=began, cluster=around.state.topology_id, shard_count=around.shard_count,
                     is_whole=shard is None, tries=tries, key_mark=mark_of(key), shards_format=writer.format,
-                    highest_term=max((each.term for each in reached.values()), default=0),
-                    positions={number: each.index for number, each in reached.items()},
+                    highest_term=max((term for term, _ in reached.values()), default=0),
+                    positions={number: index for number, (_, index) in reached.items()},
                 )  # fmt: skip
                 await job.do(writer.finish, summary)
             except BaseException as error:
@@ -169,10 +169,10 @@ class Snapshots:
         lost = self._hosting().host.summary().lost
         if shard is not None:
             check_shard(self._around, shard)
-        if waiting := [each for each in lost if shard in (None, each)]:
+        if waiting := [number for number in lost if shard in (None, number)]:
             raise Unavailable(
-                f"most replicas of shard {waiting[0]} have lost their files. First restart those nodes with their "
-                "folders Shards, or run `pynori cluster resume-voting`."
+                f"most replicas of shard {waiting[0]} have lost their files. First restore the folders Shards "
+                "as /health says, or run `pynori cluster resume-voting`."
             )
 
     async def _export(self, job: _Job, writer: Writer, shard: int) -> tuple[int, _Reached]:

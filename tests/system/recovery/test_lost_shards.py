@@ -261,6 +261,26 @@ def test_unused_shards_take_no_puts_that_the_returning_folders_would_discard(tmp
     run(tmp_path, steps)
 
 
+def test_a_node_without_files_joins_no_new_shard_while_another_may_have_lost_its_own(tmp_path):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await until(lambda: len(a.kv.table.nodes) == 3)
+        await asyncio.to_thread(remember, a)
+        await until(lambda: all(node.replicas() and node.kv.table.started for node in (a, b, c)))
+        for node in (a, b, c):
+            await cluster.stop(node)
+        move_shards_away(a)
+        await cluster.start(a, c)
+        await until(lambda: "shards-old-copy" in a.problems() and "node/B" in a.problems())
+        with pytest.raises((NoLeader, RequestTimeout)):
+            await outcome_of(lambda done: c.kv.store.put(b"key", b"1", done, 3_000))
+        await cluster.start(b)
+        await c.put(KEYS)
+        await until(lambda: not a.kv.shards_in_doubt())
+
+    run(tmp_path, steps)
+
+
 def test_a_restore_onto_older_files_repeats_no_version(tmp_path):
     async def steps(cluster):
         node = await cluster.add()
