@@ -78,8 +78,9 @@ class Watch:
     def has_seen(self, shard: int, version: Result) -> bool:
         """Return whether a version is from before the position of a watch that is behind."""
         position = self.positions[shard]
-        is_of_other_history = position == self.after.index and 0 < self.after.term < version.term
-        return version.index <= position and not is_of_other_history
+        if self.after.term and position == self.after.index:  # any other version may be of a lost history
+            return (version.term, version.index) == (self.after.term, position)
+        return version.index <= position
 
     def token(self) -> bytes:
         """Return a token that resumes after everything that has been delivered."""

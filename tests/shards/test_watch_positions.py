@@ -48,13 +48,14 @@ def test_a_version_that_is_still_current_starts_a_watch() -> None:
 def test_a_version_of_another_history_starts_no_watch() -> None:
     cluster = short_logs()
     cluster.call(cluster.hosts[1].raise_term, 0, 10_000)
-    first, second = (cluster.call(cluster.hosts[1].keys.put, key, b"1") for key in (b"a", b"b"))
+    first, second, third = (cluster.call(cluster.hosts[1].keys.put, key, b"1") for key in (b"a", b"b", b"e"))
     assert watched(cluster, b"c", after_index=first.index, after_term=first.term) == [b"next"]
     assert watched(cluster, b"d", after_index=0, after_term=1) == [b"next"]
     assert watched(cluster, b"c", after_index=first.index, after_term=1) == [HistoryGone]
     truncate(cluster)
     assert watched(cluster, b"a", after_index=second.index, after_term=1) == [HistoryGone]
-    assert watched(cluster, b"b", after_index=second.index, after_term=second.term) == [b"next"]
+    assert watched(cluster, b"b", after_index=second.index + 5, after_term=second.term) == [HistoryGone]
+    assert watched(cluster, b"e", after_index=third.index, after_term=third.term) == [b"next"]
 
 
 def test_a_token_is_refused_once_one_of_its_shards_was_founded_again() -> None:
