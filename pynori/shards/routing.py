@@ -191,7 +191,7 @@ class Routing:
         return False
 
     def _low_disk(self, group: Group) -> str:
-        """Name the voters that are short of disk space; "" if there is none."""
+        """Name the voters that refuse puts; "" if there is none."""
         node = self._node
         peers = [follower.peer for follower in group.followers if follower.is_voter and not follower.peer.is_down]
         low = [peer for peer in peers if peer.flags & IS_LOW]
@@ -200,7 +200,7 @@ class Routing:
         for peer in low:
             self._engine.notify(peer, True)  # its next frame says whether that is still so
         names = " and ".join(f"node {node.name_of(peer.id)}" for peer in low)
-        return f"too few replicas of shard {group.shard} have disk space and their files. See /health on {names}."
+        return f"too few replicas of shard {group.shard} store puts (no space, or lost files). See /health on {names}."
 
     def _is_repeated(self, group: Group, call: Call) -> bool:
         for index in range(group.last, max(call.after, group.before), -1):

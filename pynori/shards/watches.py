@@ -75,13 +75,6 @@ class Watch:
             return own
         return max(own, self._watches.feeds.get(shard, 0))
 
-    def has_seen(self, shard: int, version: Result) -> bool:
-        """Return whether a version is from before the position of a watch that is behind."""
-        position = self.positions[shard]
-        if self.after.term and position == self.after.index:  # any other version may be of a lost history
-            return (version.term, version.index) == (self.after.term, position)
-        return version.index <= position
-
     def token(self) -> bytes:
         """Return a token that resumes after everything that has been delivered."""
         if len(self.shards) == 1:
@@ -204,7 +197,26 @@ class Watches:
             self.end(watch, _too_far(shard, position, watch.positions[shard]))
             return
         self._add_feed(shard, position)
-        self._count_located(watch)
+        if watch.after.term and watch.after.index:
+            query = commands.encode(ChangesQuery(watch.after.index, watch.target.key))
+            self._engine.submit(shard, READ, query, partial(self._verify, watch, shard), _decode_changes, _WAIT_S)
+        else:
+            self._count_located(watch)
+
+    def _verify(self, watch: Watch, shard: int, changes: _Changes | PynoriError) -> None:
+        """Establish a watch that begins at a version, unless that may be of a lost history.
+
+        The leader has checked its term if it has the log from there on. Otherwise it must be the key's own version.
+        """
+
+        def conclude(outcome: _Changes | PynoriError) -> None:
+            if isinstance(outcome, PynoriError):
+                self.end(watch, outcome)
+            elif not watch.is_over:
+                self._count_located(watch)
+
+        start = watch.after.term, watch.after.index
+        self._bridge(watch, shard, changes, lambda version: (version.term, version.index) == start, conclude)
 
     def _count_located(self, watch: Watch) -> None:
         watch.unknown -= 1
@@ -295,19 +307,32 @@ class Watches:
                 self._read(shard, watch.positions[shard], watch.target.key, partial(self._read_behind, watch, shard))
 
     def _read_behind(self, watch: Watch, shard: int, changes: _Changes | PynoriError) -> None:
-        """Take what a watch has missed. Without the log, the version of a single key may prove that this is nothing."""
+        """Take what a watch has missed."""
+        position = watch.positions[shard]
+        caught = partial(self._caught, watch, shard)
+        self._bridge(watch, shard, changes, lambda version: version.index <= position, caught)
+
+    def _bridge(
+        self,
+        watch: Watch,
+        shard: int,
+        changes: _Changes | PynoriError,
+        is_seen: Callable[[Result], bool],
+        done: Callable[[_Changes | PynoriError], None],
+    ) -> None:
+        """Pass the changes on. Without the log, a single key has none if the watch has seen its current version."""
         if not isinstance(changes, HistoryGone) or watch.target.is_prefix or watch.is_over:
-            self._caught(watch, shard, changes)
+            done(changes)
             return
         namespace, key, _ = watch.target
 
         def compare(part: Part | PynoriError) -> None:
             if isinstance(part, PynoriError):
-                self._caught(watch, shard, part)
+                done(part)
                 return
             applied, items, _ = part
-            is_unchanged = any(watch.has_seen(shard, result_of(outcome)) for name, outcome, _ in items if name == key)
-            self._caught(watch, shard, (applied, False, []) if is_unchanged else changes)
+            is_unchanged = any(is_seen(result_of(outcome)) for name, outcome, _ in items if name == key)
+            done((applied, False, []) if is_unchanged else changes)
 
         query = commands.encode(ScanQuery(key, None, 1, 0, 0, namespace))
         self._engine.submit(shard, READ, query, compare, decode_part, _WAIT_S)

@@ -58,6 +58,23 @@ def test_a_version_of_another_history_starts_no_watch() -> None:
     assert watched(cluster, b"e", after_index=third.index, after_term=third.term) == [b"next"]
 
 
+def test_a_version_of_another_history_is_refused_at_once_wherever_the_logs_begin() -> None:
+    cluster = Simulation(1, nodes=3, shards=1, factor=3, options=HostOptions(log_size_bytes=1_000, log_entries_min=4))
+    cluster.call(cluster.hosts[1].raise_term, 0, 10_000)
+    cluster.call(cluster.hosts[1].keys.put, b"a", b"1")
+    truncate(cluster)
+    for number in range(30):
+        last = cluster.call(cluster.hosts[1].keys.put, b"b", bytes(100))
+        cluster.run(0.1 * (number % 3))
+        for host in cluster.hosts.values():
+            before = host.engine.group(0).before
+            for index in {before - 1, before, min(before + 1, last.index)}:
+                deliveries = []
+                host.keys.watch(b"a", deliveries.append, after_index=index, after_term=1)
+                cluster.run(0.05)
+                assert list(map(type, deliveries)) == [HistoryGone]
+
+
 def test_a_token_is_refused_once_one_of_its_shards_was_founded_again() -> None:
     tokens = Tokens()
     tokens.identify("cluster", marks_tokens=True)

@@ -153,8 +153,8 @@ class Snapshots:
                 summary = Summary(
                     made_at=began, cluster=around.state.topology_id, shard_count=around.shard_count,
                     is_whole=shard is None, tries=tries, key_mark=mark_of(key), shards_format=writer.format,
-                    highest_term=max((term for term, _ in reached.values()), default=0),
-                    positions={number: index for number, (_, index) in reached.items()},
+                    highest_term=max((reach.term for reach in reached.values()), default=0),
+                    positions={number: reach.position for number, reach in reached.items()},
                 )  # fmt: skip
                 await job.do(writer.finish, summary)
             except BaseException as error:
