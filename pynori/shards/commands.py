@@ -125,10 +125,7 @@ class _Query(msgspec.Struct, array_like=True):
 
 
 class PositionQuery(_Query, tag=1):
-    """The applied index. With a term, the log must not have another one at `index`."""
-
-    term: int = 0
-    index: Number = 0
+    """The applied index."""
 
 
 class ScanQuery(_Query, tag=2):
@@ -143,8 +140,11 @@ class ScanQuery(_Query, tag=2):
 
 
 class ChangesQuery(_Query, tag=3):
+    """With a term, the entry at `after` must have it. Version 0.2.0 ignores the term."""
+
     after: Number
     prefix: bytes
+    term: int = 0
 
 
 class ExportQuery(_Query, tag=4):

@@ -247,19 +247,19 @@ class KeyMachine:
             case ReadQuery():
                 return reader.read(decoded)
             case ChangesQuery():
+                self._check_term(group, decoded)
                 return read_events(self._engine, self._disk, group, decoded)
             case ExportQuery():
                 return self._export(group, decoded, now)
             case PositionQuery():
-                return self._position(group, decoded)
+                return commands.encode(group.applied)
 
-    def _position(self, group: Group, query: PositionQuery) -> bytes:
-        if query.term and query.index and self._engine.term_at(group, query.index) not in (-1, query.term):
+    def _check_term(self, group: Group, query: ChangesQuery) -> None:
+        if query.term and self._engine.term_at(group, query.after) not in (-1, query.term):
             raise HistoryGone(
-                f"shard {group.shard} has never had the version {query.term}-{query.index}. It may be from before a"
+                f"shard {group.shard} has never had the version {query.term}-{query.after}. It may be from before a"
                 " restore or a loss of data. Read the keys again, and watch from there."
             )
-        return commands.encode(group.applied)
 
     def _export(self, group: Group, query: ExportQuery, now: int) -> bytes:
         export = self._exports.get(query.export)

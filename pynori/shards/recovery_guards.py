@@ -210,8 +210,8 @@ class RecoveryGuards:
         node, placement, now = self._node, self._node.placement, self._node.loop.time()
         # Puts to new shards would be lost if the folder is put back, so those stay silent. The service calls
         # `Host.refuse_writes` once it sees `waits_for_files`; from then on they may speak, to give the reason.
-        refuses_puts = bool(node.low_disk) and self.waits_for_files()
-        holds_new_shards = not refuses_puts and any(map(self._may_wait_for_files, self.guards))
+        refuses_for_loss = bool(node.low_disk) and self.waits_for_files()
+        holds_new_shards = not refuses_for_loss and any(map(self._may_wait_for_files, self.guards))
         for shard in shards:
             group, guard = node.groups[shard], self.guards[shard]
             guard.forget_removed(placement.nodes)

@@ -63,7 +63,7 @@ class Watch:
         self.positions: dict[int, int] = {}  # in the shards where it may be behind the feed, or ahead of it
         self.behind: dict[int, None] = {}
         self.reading: set[int] = set()
-        self.after = PositionQuery()  # the version after which it begins, if that is given with its term
+        self.after_term = 0  # of the version after which it begins, if that is given
         self.histories = watches.tokens.histories  # in which its positions count
         self.unknown = 1  # how many shards have not told their position; at first, it is not known which are used
         self.is_paused = False
@@ -139,7 +139,7 @@ class Watches:
         except PynoriError as error:
             self.end(watch, error)
             return
-        watch.after = PositionQuery(after_term, after_index or 0)
+        watch.after_term = after_term if after_index else 0
         self.start(watch, positions)
 
     def _first_positions(self, shards: range, after_index: int | None, resume: bytes) -> dict[int, int] | None:
@@ -177,10 +177,8 @@ class Watches:
         shards = self._used.among(watch.shards)
         watch.behind = dict.fromkeys(shards)
         watch.unknown += len(shards)
-        query = commands.encode(watch.after)
         for shard in shards:
-            located = partial(self._located, watch, shard, begins_now)
-            self._engine.submit(shard, READ, query, located, _decode_position, _WAIT_S)
+            self.locate(shard, partial(self._located, watch, shard, begins_now))
         self._count_located(watch)
 
     def locate(self, shard: int, done: Callable[[int | PynoriError], object]) -> None:
@@ -197,8 +195,8 @@ class Watches:
             self.end(watch, _too_far(shard, position, watch.positions[shard]))
             return
         self._add_feed(shard, position)
-        if watch.after.term and watch.after.index:
-            query = commands.encode(ChangesQuery(watch.after.index, watch.target.key))
+        if watch.after_term:
+            query = commands.encode(ChangesQuery(watch.positions[shard], watch.target.key, watch.after_term))
             self._engine.submit(shard, READ, query, partial(self._verify, watch, shard), _decode_changes, _WAIT_S)
         else:
             self._count_located(watch)
@@ -206,7 +204,7 @@ class Watches:
     def _verify(self, watch: Watch, shard: int, changes: _Changes | PynoriError) -> None:
         """Establish a watch that begins at a version, unless that may be of a lost history.
 
-        The leader has checked its term if it has the log from there on. Otherwise it must be the key's own version.
+        A leader that returns the changes after it has checked its term. Otherwise it must be the key's own version.
         """
 
         def conclude(outcome: _Changes | PynoriError) -> None:
@@ -215,8 +213,8 @@ class Watches:
             elif not watch.is_over:
                 self._count_located(watch)
 
-        start = watch.after.term, watch.after.index
-        self._bridge(watch, shard, changes, lambda version: (version.term, version.index) == start, conclude)
+        start = watch.after_term, watch.positions[shard]
+        self._check_version(watch, shard, changes, lambda seen: (seen.term, seen.index) == start, conclude)
 
     def _count_located(self, watch: Watch) -> None:
         watch.unknown -= 1
@@ -310,9 +308,9 @@ class Watches:
         """Take what a watch has missed."""
         position = watch.positions[shard]
         caught = partial(self._caught, watch, shard)
-        self._bridge(watch, shard, changes, lambda version: version.index <= position, caught)
+        self._check_version(watch, shard, changes, lambda version: version.index <= position, caught)
 
-    def _bridge(
+    def _check_version(
         self,
         watch: Watch,
         shard: int,
