@@ -1,4 +1,4 @@
-// Formats numbers, sizes and times for display, and quotes names and strings for RQL and the shell.
+// Formats numbers, sizes and times for display, and quotes names and strings for RQL.
 
 export const count = (number: number) => number.toLocaleString("en");
 
@@ -11,9 +11,6 @@ export function size(bytes: number): string {
   for (; bytes >= 1024 && unit < units.length - 1; unit++) bytes /= 1024;
   return `${bytes.toLocaleString("en", { maximumFractionDigits: unit && bytes < 10 ? 1 : 0 })} ${units[unit]}`;
 }
-
-/** Quotes a string so that a POSIX shell reads it as one word. */
-export const shellWord = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
 /** Escapes a string for use between two of the given quotes in RQL. */
 export const escaped = (text: string, quote: string) => text.replaceAll("\\", "\\\\").replaceAll(quote, `\\${quote}`);

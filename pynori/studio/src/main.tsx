@@ -6,8 +6,8 @@ import { isConnected, watchConnection } from "./connection";
 import { Foot, Head, Sidebar } from "./frame";
 import { isOfDatabase, needsInstance, PAGES, type PageEntry } from "./pages";
 import { isServed, NotServed } from "./pages/start/state";
-import { Notices } from "./parts/actions";
 import { Empty, Heading, KnownCollections, lazy, Pending, Problem, Reload } from "./parts/basics";
+import { Notices } from "./parts/performing";
 import { route } from "./route";
 import {
   type Answer,

@@ -1,6 +1,7 @@
 // The current page and its arguments. Both are kept in the URL, in the form that RavenDB's test drivers open:
 // #databases/documents?&database=NAME
 import { signal } from "@preact/signals";
+import { confirmDiscarding, hasUnsavedWork, isLostByChanging } from "./unsaved";
 
 export type Page = string;
 export type Arguments = Record<string, string | undefined>;
@@ -15,18 +16,18 @@ function read(): { page: Page; given: Arguments } {
 /** The current page, and in `given` the arguments of its URL. A component that reads it follows its changes. */
 export const route = signal(read());
 
-/** Set while an editor has changes that leaving its page would lose. */
-export const unsaved = { hasChanges: false };
+/** Tells whether going to the address in the browser would remove an editor that has unsaved work. */
+function wouldLoseWork(): boolean {
+  const { page, given } = read();
+  if (page !== route.value.page) return hasUnsavedWork();
+  const names = Object.keys({ ...given, ...route.value.given });
+  return isLostByChanging(names.filter((name) => given[name] !== route.value.given[name]));
+}
 
-/** Identifies what a page shows. An editor survives a change of the URL as long as this stays the same. */
-const subjectOf = ({ page, given }: ReturnType<typeof read>) =>
-  JSON.stringify([page, given.database, given.id, given.clone, given.newId, given.collection]);
-
-addEventListener("beforeunload", (event) => unsaved.hasChanges && event.preventDefault());
+addEventListener("beforeunload", (event) => hasUnsavedWork() && event.preventDefault());
 addEventListener("hashchange", (event) => {
   if (JSON.stringify(read()) === JSON.stringify(route.value)) return;
-  if (unsaved.hasChanges && subjectOf(read()) !== subjectOf(route.value) && !confirm("Discard the unsaved changes?"))
-    history.pushState(null, "", event.oldURL);
+  if (wouldLoseWork() && !confirmDiscarding()) history.pushState(null, "", event.oldURL);
   else route.value = read();
 });
 
@@ -45,7 +46,13 @@ export const linkWith = (changed: Arguments) => link(route.value.page, { ...rout
 /** Navigates to an address. With unsaved changes, the `hashchange` listener decides whether the page changes. */
 export function go(address: string): void {
   location.hash = address;
-  if (!unsaved.hasChanges) route.value = read();
+  if (!wouldLoseWork()) route.value = read();
+}
+
+/** Navigates to an address without asking about unsaved changes. */
+export function leave(address: string): void {
+  location.hash = address;
+  route.value = read();
 }
 
 /** Like `go`, without a new entry in the browser's history. */

@@ -1,7 +1,6 @@
-// Sends requests to the node that served the page, and writes them as curl commands for users to copy.
+// Sends requests to the node that served the page.
 import { signal } from "@preact/signals";
 import { useLayoutEffect, useState } from "preact/hooks";
-import { shellWord } from "./format";
 import { type Json, parse, parseStatistics, stringify } from "./json";
 
 /** A request to the server. Its path is relative to the server's root. */
@@ -49,6 +48,9 @@ export interface Collections {
   Collections: Record<string, number>;
 }
 
+/** How often a page asks again for a state that it follows. */
+export const POLL_MS = 2_000;
+
 const UNREACHABLE = "The server does not respond.";
 const GATEWAY_STATUSES = [502, 503, 504]; // of a proxy, if they come without a message
 
@@ -79,27 +81,12 @@ export const databasePath = (database: string, path: string, given: Given = {}) 
 /** Returns the URL of a route. It is derived from the page's URL, so that a proxy may serve the node under a path. */
 export const urlOf = (path: string) => new URL(`../${path}`, location.href).href;
 
-const CURL = location.protocol === "https:" ? "curl --cert client.pem" : "curl";
-
-const bodyOf = ({ body }: Call) =>
+export const bodyOf = ({ body }: Call) =>
   typeof body !== "object" || body instanceof Blob || body instanceof FormData ? body : stringify(body as Json);
 
-const methodOf = (call: Call) => call.method ?? (call.body === undefined ? "GET" : "POST");
+export const methodOf = (call: Call) => call.method ?? (call.body === undefined ? "GET" : "POST");
 
-export function asCurl(call: Call): string {
-  const body = bodyOf(call);
-  const file = (blob: Blob) => `@${blob instanceof File ? blob.name : "file"}`;
-  const words = [CURL, ...(methodOf(call) === "GET" ? [] : ["-X", methodOf(call)]), shellWord(urlOf(call.path))];
-  for (const [name, value] of Object.entries(call.headers ?? {})) words.push("-H", shellWord(`${name}: ${value}`));
-  if (body instanceof FormData) {
-    for (const [name, value] of body) {
-      if (typeof value === "string") words.push("--form-string", shellWord(`${name}=${value}`));
-      else words.push("-F", shellWord(`${name}=${file(value)}`));
-    }
-  } else if (body instanceof Blob) words.push("--data-binary", shellWord(file(body)));
-  else if (body) words.push("--data-raw", shellWord(body));
-  return words.join(" ");
-}
+export const post = (path: string, body?: object): Call => ({ method: "POST", path, body });
 
 async function readBody(response: Response, as: Call["as"]): Promise<unknown> {
   if (as === "blob") return response.blob();

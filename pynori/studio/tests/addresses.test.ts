@@ -1,4 +1,4 @@
-// Tests of how users' text gets into links, request URLs and curl commands.
+// Tests of how users' text gets into links and request URLs.
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
@@ -6,7 +6,7 @@ import { test } from "node:test";
 const location = new URL("http://node.example/behind-proxy/studio/index.html");
 Object.assign(globalThis, { location, addEventListener() {} });
 const { go, link, paging, route } = await import("../src/route");
-const { asCurl, databasePath, pathOf, urlOf } = await import("../src/server");
+const { databasePath, pathOf, urlOf } = await import("../src/server");
 
 const AWKWARD = "a/b?c=d&e#f+g %25 'é😀\n";
 
@@ -34,13 +34,4 @@ test("a list repeats its parameter, and only undefined is left out", () => {
     "docs?id=a&id=b&start=0&all=false",
   );
   assert.equal(pathOf("docs"), "docs");
-});
-
-test("a curl command sends text that begins with @ as text, not as the name of a file", () => {
-  const prefix = "curl -X POST 'http://node.example/behind-proxy/docs'";
-  assert.equal(asCurl({ path: "docs", body: "@it's" }), String.raw`${prefix} --data-raw '@it'\''s'`);
-  const form = new FormData();
-  form.set("options", "@x");
-  form.set("file", new File([""], "my data.csv"));
-  assert.equal(asCurl({ path: "docs", body: form }), `${prefix} --form-string 'options=@x' -F 'file=@my data.csv'`);
 });

@@ -1,26 +1,9 @@
-// Tests of the formatting of numbers, and of the quoting of users' text for RQL and the shell.
+// Tests of the formatting of numbers, and of the quoting of users' text for RQL.
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { test } from "node:test";
-import {
-  counted,
-  dateOf,
-  duration,
-  escaped,
-  fieldName,
-  queryOf,
-  quoted,
-  shellWord,
-  size,
-  unquoted,
-} from "../src/format";
+import { counted, dateOf, duration, escaped, fieldName, queryOf, quoted, size, unquoted } from "../src/format";
 
 const AWKWARD = ["", "O'Brien", 'say "hi"', "back\\slash\\", "\\n", "a\nb", "''", "$HOME `id` ; *", "größe 日本 😀"];
-
-test("a shell reads a quoted word as the original text", () => {
-  const output = execFileSync("sh", ["-c", `printf '%s\\0' ${AWKWARD.map(shellWord).join(" ")}`], { encoding: "utf8" });
-  assert.deepEqual(output.split("\0").slice(0, -1), AWKWARD);
-});
 
 test("an RQL string is read back as the original text, in both kinds of quotes", () => {
   for (const text of AWKWARD) {

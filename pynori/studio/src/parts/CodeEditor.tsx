@@ -14,8 +14,9 @@ import { linter, setDiagnostics } from "@codemirror/lint";
 import { searchKeymap } from "@codemirror/search";
 import { EditorState, type Extension } from "@codemirror/state";
 import { EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { useContext, useLayoutEffect, useRef } from "preact/hooks";
 import { jsonProblem, type Mark } from "../jsonText";
+import { ReportEdit } from "../unsaved";
 import { highlighting, type Language } from "./languages";
 
 export interface EditorProps {
@@ -155,12 +156,14 @@ export function CodeEditor(props: EditorProps) {
   const shown = useRef(value);
   const now = useRef(props);
   now.current = props;
+  const reportEdit = useContext(ReportEdit);
 
   useLayoutEffect(() => {
     const root = host.current!.shadowRoot ?? host.current!.attachShadow({ mode: "open" });
     const extensions = extensionsOf(now, (text) => {
       if (text === shown.current || !now.current.onChange) return;
       shown.current = text;
+      reportEdit();
       now.current.onChange(text);
     });
     shown.current = value;

@@ -4,8 +4,9 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { count, size } from "../format";
 import { route } from "../route";
 import { databasePath, pathOf, refresh, useAnswer } from "../server";
-import { Action, background, dropBackground } from "./actions";
+import { Action } from "./Action";
 import { Problem } from "./basics";
+import { background, dropBackground } from "./performing";
 
 const POLL_MS = 400;
 const ENDED_SHOWN_MS = 6_000;

@@ -10,6 +10,10 @@ import { nodeTag } from "../session";
 /** The collections of the current database with their counts, or undefined until they are loaded. */
 export const KnownCollections = createContext<Collections | undefined>(undefined);
 
+/** Returns the collection that the example in a new definition reads. */
+export const useFirstCollection = () =>
+  Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((name) => !name.startsWith("@")) ?? "Orders";
+
 /** Shows the title of a page with its buttons, and sets the title of the browser's tab. */
 export function Heading({ title, note, children }: { title: string; note?: string; children?: ComponentChildren }) {
   const { database } = route.value.given;
@@ -51,23 +55,44 @@ export function Empty({ title, children }: { title: string; children?: Component
   );
 }
 
-/** Shows a button that copies a text to the clipboard. A function is asked for the text at the time of the click. */
-export function Copy({ label, text: given }: { label: string; text: string | (() => string | undefined) }) {
+/** Copies a text, or throws an Error. A page without TLS has `navigator.clipboard` only on localhost. */
+async function writeToClipboard(text: string): Promise<void> {
+  if (navigator.clipboard) return navigator.clipboard.writeText(text);
+  function supply(event: ClipboardEvent) {
+    event.clipboardData!.setData("text/plain", text);
+    event.preventDefault();
+  }
+  document.addEventListener("copy", supply);
+  const isCopied = document.execCommand("copy");
+  document.removeEventListener("copy", supply);
+  if (!isCopied) throw new Error("The browser refused to copy.");
+}
+
+interface CopyProps {
+  label: string;
+  /** The visible text of the button, if it is shorter than `label`. */
+  caption?: string;
+  /** A function is asked for the text at the time of the click. */
+  text: string | (() => string | undefined);
+}
+
+/** Shows a button that copies a text to the clipboard. */
+export function Copy({ label, caption, text: given }: CopyProps) {
   const [isCopied, setCopied] = useState(false);
   async function copy() {
     const text = typeof given === "string" ? given : given();
     if (text === undefined) return;
     try {
-      await navigator.clipboard.writeText(text);
+      await writeToClipboard(text);
       setCopied(true);
       setTimeout(() => setCopied(false), 1_500);
     } catch {
-      prompt(label, text); // a page without TLS has a clipboard only on localhost
+      prompt(label, text);
     }
   }
   return (
-    <button type="button" onClick={copy}>
-      {isCopied ? "Copied" : label}
+    <button type="button" aria-label={caption && !isCopied ? label : undefined} onClick={copy}>
+      {isCopied ? "Copied" : (caption ?? label)}
     </button>
   );
 }

@@ -1,16 +1,18 @@
 // The nodes of the cluster, the groups of its databases, the supervisor's decisions and the Raft log.
 import { useState } from "preact/hooks";
 import { count } from "../../format";
-import { Dialog, Form } from "../../parts/actions";
 import { chosenTab, Empty, Heading, Moment, Tabs } from "../../parts/basics";
+import { Dialog } from "../../parts/Dialog";
+import { Badge, Facts, Loaded } from "../../parts/display";
+import { Form } from "../../parts/Form";
 import { List } from "../../parts/List";
 import { link, route } from "../../route";
-import { pathOf, useAnswer } from "../../server";
+import { POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, Facts, Loaded, NodeChoice, POLL_MS, post, type Topology, useTopology } from "../operations/shared";
 import { Decisions } from "./Decisions";
 import { type GroupInfo, nodesOf } from "./groups";
 import { AddNode, Nodes } from "./Nodes";
+import { NodeChoice, type Topology, useTopology } from "./topology";
 
 /** Shows a dialog with the copies of databases that balancing would move, and a button that starts it. */
 function Balancing({ onClose }: { onClose: () => void }) {

@@ -1,10 +1,10 @@
 // What the supervisor has decided and why, for all databases or for one.
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty, Moment } from "../../parts/basics";
+import { Badge, Loaded } from "../../parts/display";
 import { List } from "../../parts/List";
 import { link } from "../../route";
-import { pathOf, useAnswer } from "../../server";
-import { Badge, Loaded, POLL_MS, post } from "../operations/shared";
+import { POLL_MS, pathOf, post, useAnswer } from "../../server";
 
 type Decision = Record<"Date" | "Database" | "Message", string>;
 

@@ -1,16 +1,17 @@
 // The page of a database group. It shows the nodes with their roles and replication lag, and lets users change them.
 import { counted } from "../../format";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Heading } from "../../parts/basics";
+import { Badge, Loaded, seconds } from "../../parts/display";
 import { List } from "../../parts/List";
 import { link } from "../../route";
-import { databasePath, pathOf, useAnswer } from "../../server";
+import { databasePath, POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, type Instance, Loaded, NodeLink, POLL_MS, post, seconds, useTopology } from "../operations/shared";
 import type { Task } from "../tasks/kinds";
 import { Decisions } from "./Decisions";
 import { GroupGraph } from "./GroupGraph";
 import { type GroupInfo, type GroupNode, nodesOf } from "./groups";
+import { type Instance, NodeLink, useTopology } from "./topology";
 
 /** Explains why a node is not yet a member of the group, for each status that the server reports. */
 const WAITS: Record<string, string> = {

@@ -1,8 +1,8 @@
 // The nodes of a database with their tasks, and an arrow for each replication link.
 import { count, counted } from "../../format";
-import type { Instance, Link } from "../operations/shared";
 import type { GroupNode } from "./groups";
 import { Ring } from "./Ring";
+import type { Instance, Link } from "./topology";
 
 const NAME_LENGTH_MAX = 18;
 

@@ -1,14 +1,16 @@
 // The key-value service: a map of its shards with their leaders, its keys and its snapshots.
 import { useState } from "preact/hooks";
 import { count } from "../../format";
-import { Action, type Values } from "../../parts/actions";
+import { checkbox } from "../../formValues";
+import { Action } from "../../parts/Action";
 import { chosenTab, Empty, Heading, Tabs } from "../../parts/basics";
+import { Badge, Facts, Loaded } from "../../parts/display";
+import type { Values } from "../../parts/Field";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
 import { linkWith, route } from "../../route";
-import { pathOf, useAnswer } from "../../server";
+import { POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, checkbox, Facts, Loaded, POLL_MS, post } from "../operations/shared";
 import { Keys } from "./Keys";
 import { Snapshots } from "./Snapshots";
 

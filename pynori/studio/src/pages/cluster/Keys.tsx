@@ -1,12 +1,16 @@
 // Browses the key-value service by prefix. A change or deletion succeeds only if the key has the version that was shown.
 import { useState } from "preact/hooks";
 import { duration, size } from "../../format";
-import { Action, Dialog, Field, type FieldSpec, Form, type Values } from "../../parts/actions";
+import { parseCount } from "../../formValues";
+import { Action } from "../../parts/Action";
 import { download, Empty } from "../../parts/basics";
+import { Dialog } from "../../parts/Dialog";
+import { Loaded } from "../../parts/display";
+import { Field, type FieldSpec, type Values } from "../../parts/Field";
+import { Form } from "../../parts/Form";
 import { List } from "../../parts/List";
 import { go, linkWith, replace, route } from "../../route";
 import { type Call, pathOf, useAnswer } from "../../server";
-import { Loaded, parseCount } from "../operations/shared";
 
 const PAGE_KEYS = 100;
 const PREVIEW_LENGTH = 200;

@@ -1,14 +1,15 @@
 // Lists the nodes of the cluster with their roles and reachability, and has the actions that change the membership.
 import { count, counted, duration, size } from "../../format";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty } from "../../parts/basics";
+import { Badge, Facts, seconds } from "../../parts/display";
 import { List } from "../../parts/List";
 import { link } from "../../route";
-import { pathOf, useAnswer } from "../../server";
+import { POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import { addressOf, Badge, Facts, NodeLink, POLL_MS, post, seconds, type Topology } from "../operations/shared";
 import { type GroupInfo, nodesOf } from "./groups";
 import { Ring } from "./Ring";
+import { addressOf, NodeLink, type Topology } from "./topology";
 
 const NAMES_SHOWN = 8;
 

@@ -1,14 +1,16 @@
 // Snapshots of the key-value service: their schedules, and the files in a folder or a bucket.
 import { useState } from "preact/hooks";
 import { counted, size } from "../../format";
-import { Action, Field, Form, type Values } from "../../parts/actions";
+import { parseCount } from "../../formValues";
+import { Action } from "../../parts/Action";
 import { Empty, Moment } from "../../parts/basics";
+import { Ago, Badge, Loaded } from "../../parts/display";
+import { Field, type Values } from "../../parts/Field";
+import { Form } from "../../parts/Form";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
-import { linkWith, route } from "../../route";
-import { pathOf, useAnswer } from "../../server";
-import { leave } from "../operations/draft";
-import { Ago, Badge, Loaded, POLL_MS, parseCount, post } from "../operations/shared";
+import { leave, linkWith, route } from "../../route";
+import { POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { newBackup, useBackup } from "../tasks/BackupEditor";
 import { type Destinations, keyOf, PLACES, placeFields, placeOf } from "../tasks/destination";
 import { inWords } from "../tasks/Schedule";

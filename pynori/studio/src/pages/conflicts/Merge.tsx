@@ -1,16 +1,17 @@
 // The versions of one document side by side, and the merge that will replace them.
 import { useMemo } from "preact/hooks";
 import { jsonProblem, pretty } from "../../jsonText";
-import { Action, Form } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Moment, Vector } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
+import { useDraft } from "../../parts/draft";
+import { Form } from "../../parts/Form";
 import { Editor } from "../../parts/heavy";
 import { List } from "../../parts/List";
-import { linkWithin } from "../../route";
+import { leave, linkWithin } from "../../route";
 import { databasePath } from "../../server";
 import { may } from "../../session";
 import { mergeVersions, requireJsonObject } from "../documents/stored";
-import { leave, useDraft } from "../operations/draft";
 import { type Difference, differences, valueAt, withValue } from "./choices";
 import { type Version, writerOf } from "./versions";
 

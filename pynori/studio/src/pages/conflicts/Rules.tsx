@@ -2,15 +2,18 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type Json, stringify } from "../../json";
 import { jsonProblem, pretty } from "../../jsonText";
-import { Action, Field, Form, perform, type Values } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty, Pending, Problem } from "../../parts/basics";
+import { useDraft, useKept } from "../../parts/draft";
+import { Field, type Values } from "../../parts/Field";
+import { Form } from "../../parts/Form";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
-import { linkWith, route } from "../../route";
+import { perform } from "../../parts/performing";
+import { leave, linkWith, route } from "../../route";
 import { type Answer, ask, type Call, type Database, databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
-import { leave, useDraft, useKept } from "../operations/draft";
 import { locateError } from "../query/rql";
 import { versionsCall, versionsOf } from "./versions";
 

@@ -3,7 +3,7 @@ import { useMemo, useState } from "preact/hooks";
 import { size } from "../../format";
 import { member, metadata } from "../../json";
 import { jsonProblem, pretty } from "../../jsonText";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import {
   Copy,
   chosenTab,
@@ -18,17 +18,22 @@ import {
   useIsId,
   Vector,
 } from "../../parts/basics";
+import { CopyRequest } from "../../parts/CopyRequest";
 import { Diff } from "../../parts/Diff";
 import { Editor } from "../../parts/heavy";
-import { go, linkWithin, route, unsaved } from "../../route";
-import { asCurl, databasePath } from "../../server";
+import { leave, linkWithin, route } from "../../route";
+import { databasePath } from "../../server";
 import { may } from "../../session";
-import { type Stored, useSaving, useStored, useUnsaved } from "./editing";
+import { useUnsaved } from "../../unsaved";
+import { type Stored, useSaving, useStored } from "./editing";
 import { NewDocument } from "./NewDocument";
 import { mergeVersions, requireJsonObject } from "./stored";
 
 const RELATED_MAX = 20;
 const RELATED_LENGTH_MAX = 200_000; // of the text that is searched for ids
+
+/** The arguments of the URL that the tabs change. The draft is kept meanwhile. */
+const TAB_ARGUMENTS = ["view", "start", "revision", "compare", "name", "from", "to"];
 
 export interface TabProps {
   database: string;
@@ -136,7 +141,7 @@ function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDr
  * Follows the stored document, holds the user's unsaved changes, and saves them. `isClash` tells that the stored text
  * has changed since the draft began. Status 409 on reading means a replication conflict, which is no clash.
  */
-function useDraft(database: string, id: string) {
+function useDocument(database: string, id: string) {
   const { answer, stored } = useStored(database, id, true);
   const [draft, setDraft] = useState<Draft>();
   // After a save, `saved` is shown until the document has been read again.
@@ -168,7 +173,7 @@ function useDraft(database: string, id: string) {
       );
     },
   );
-  useUnsaved(Boolean(draft));
+  useUnsaved(Boolean(draft), TAB_ARGUMENTS);
   const replace = (next?: Draft) => {
     setDraft(next);
     saving.forget();
@@ -190,7 +195,7 @@ function useDraft(database: string, id: string) {
 
 /** Shows the page of a document by its id, with the editor or the chosen tab. */
 function Existing({ database, id }: { database: string; id: string }) {
-  const { answer, stored, draft, shown, path, saving, replace, change, isClash, vector } = useDraft(database, id);
+  const { answer, stored, draft, shown, path, saving, replace, change, isClash, vector } = useDocument(database, id);
   // A deleted document has only the first of TABS, its revisions.
   const names = ["Document", ...(may("server") ? Object.keys(TABS).slice(0, stored ? undefined : 1) : [])];
   const Tab = TABS[chosenTab(names) as keyof typeof TABS];
@@ -200,7 +205,7 @@ function Existing({ database, id }: { database: string; id: string }) {
   return (
     <>
       <Heading title={id} note={draft && "Not saved"}>
-        {isEdited ? saving.curl : <Copy label="Copy as curl" text={asCurl({ path })} />}
+        {isEdited ? saving.copy : <CopyRequest call={{ path }} />}
         {shown && <Copy label="Copy JSON" text={shown.text} />}
         {stored && may("write") && (
           <a class="button" href={linkWithin("databases/edit", { clone: id })}>
@@ -214,10 +219,7 @@ function Existing({ database, id }: { database: string; id: string }) {
             needs="write"
             title={`Delete the document ${id}?`}
             call={{ method: "DELETE", path, headers: { "If-Match": `"${vector}"` } }}
-            onDone={() => {
-              unsaved.hasChanges = false;
-              go(linkWithin("databases/documents", { collection }));
-            }}
+            onDone={() => leave(linkWithin("databases/documents", { collection }))}
           >
             <p>Its attachments, counters and time series are deleted too.</p>
           </Action>

@@ -3,14 +3,18 @@ import { useContext, useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { fieldsOf } from "../../fields";
 import { counted, queryOf } from "../../format";
 import { type JsonObject, metadata } from "../../json";
-import { Action, Dialog, Field } from "../../parts/actions";
-import { Copy, chosenTab, Empty, Heading, KnownCollections, Pending, Problem, Tabs } from "../../parts/basics";
+import { Action } from "../../parts/Action";
+import { chosenTab, Empty, Heading, KnownCollections, Pending, Problem, Tabs } from "../../parts/basics";
+import { CopyRequest } from "../../parts/CopyRequest";
 import { titlesOf } from "../../parts/columns";
+import { Dialog } from "../../parts/Dialog";
+import { Download } from "../../parts/Download";
+import { Field } from "../../parts/Field";
 import { JsonView } from "../../parts/JsonView";
 import { Operation, type Started } from "../../parts/Operation";
 import { Table } from "../../parts/Table";
 import { linkWith, linkWithin, paging, replace, route } from "../../route";
-import { asCurl, databasePath, urlOf, useAnswer } from "../../server";
+import { databasePath, post, useAnswer } from "../../server";
 import { may, recall, remember } from "../../session";
 import { sampleCall } from "../start/creating";
 import { isShortened, listing, PAGE_SIZE, usePages } from "./pagesOf";
@@ -197,23 +201,20 @@ function Collection({ database, collection }: Place) {
   return (
     <>
       <Heading title={collection || "All documents"} note={total ? `${counted(total, "document")}, newest first` : ""}>
-        <Copy
-          label="Copy as curl"
-          text={asCurl({
+        <CopyRequest
+          call={{
             path: databasePath(database, collection ? "collections/docs" : "docs", {
               name: collection,
               pageSize: PAGE_SIZE,
             }),
-          })}
+          }}
         />
         {total > 0 && may("server") && (
-          <a
-            class="button"
-            href={urlOf(databasePath(database, "streams/queries", { query, format: "csv" }))}
-            download={`${collection ?? database}.csv`}
-          >
-            Export CSV
-          </a>
+          <Download
+            label="Export CSV"
+            name={`${collection ?? database}.csv`}
+            call={post(databasePath(database, "streams/queries", { format: "csv" }), { Query: query })}
+          />
         )}
         {collection && total > 0 && (
           <Action

@@ -2,12 +2,14 @@
 import { useContext, useRef, useState } from "preact/hooks";
 import { isNumber, isObject, type Json, type JsonObject, member, stringify } from "../../json";
 import { pretty } from "../../jsonText";
-import { Field, perform } from "../../parts/actions";
 import { documentLink, Heading, KnownCollections, Pending, Problem } from "../../parts/basics";
+import { Field } from "../../parts/Field";
 import { Editor } from "../../parts/heavy";
-import { go, route, unsaved } from "../../route";
+import { perform } from "../../parts/performing";
+import { leave, route } from "../../route";
 import { type Call, databasePath, useAnswer } from "../../server";
-import { type Saved, type Stored, useSaving, useStored, useUnsaved } from "./editing";
+import { useUnsaved } from "../../unsaved";
+import { type Saved, type Stored, useSaving, useStored } from "./editing";
 import { listing } from "./pagesOf";
 import { newIdLike, requireJsonObject } from "./stored";
 
@@ -77,7 +79,7 @@ function Fresh({
   const [text, setText] = useState(first.text);
   const [copies, setCopies] = useState("true");
   const [failure, setFailure] = useState<{ id: string; error: string }>();
-  useUnsaved(text !== first.text && !failure);
+  useUnsaved((text !== first.text || id !== first.id) && !failure);
   const collectionOf = useCollectionOf();
   /** Changes the id. Unless the page was opened for a collection or a clone, the @collection in the text follows it. */
   function rename(to: string) {
@@ -101,14 +103,13 @@ function Fresh({
     const call = copies && copying && { path: databasePath(database, "bulk_docs"), body: { Commands: copying(Id) } };
     const error = call && (await perform("Copy to the clone", call, "The clone is saved.")).error;
     if (error) return setFailure({ id: Id, error });
-    unsaved.hasChanges = false;
-    go(documentLink(Id));
+    leave(documentLink(Id));
   }
   const saving = useSaving(!failure, callOf, open);
   return (
     <>
       <Heading title="New document">
-        {saving.curl}
+        {saving.copy}
         {saving.format(text, setText)}
         <button
           type="button"

@@ -2,7 +2,7 @@
 import { useMemo } from "preact/hooks";
 import { dateOf } from "../../format";
 import { type JsonObject, metadata } from "../../json";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { chosenTab, Empty, Heading, Moment, Pager, Pending, Tabs, Vector } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
 import { Editor } from "../../parts/heavy";

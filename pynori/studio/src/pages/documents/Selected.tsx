@@ -2,7 +2,7 @@
 import { useMemo, useRef } from "preact/hooks";
 import { counted } from "../../format";
 import { type JsonObject, metadata, stringify } from "../../json";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Copy, Pending } from "../../parts/basics";
 import { databasePath, useAnswer } from "../../server";
 import { isShortened } from "./pagesOf";

@@ -1,8 +1,9 @@
 // The time series of a document as charts. A long range is drawn from averages.
 import { count, dateOf, duration, quoted, toLocalInput } from "../../format";
 import { type JsonObject, member, metadata } from "../../json";
-import { Action, Field, type Values } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty, Moment, Pending } from "../../parts/basics";
+import { Field, type Values } from "../../parts/Field";
 import { Chart } from "../../parts/heavy";
 import { List } from "../../parts/List";
 import { go, linkWith, replace, route } from "../../route";

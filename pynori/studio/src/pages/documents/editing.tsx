@@ -2,10 +2,9 @@
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { type JsonObject, parse } from "../../json";
 import { membersOf, pretty } from "../../jsonText";
-import { perform } from "../../parts/actions";
-import { Copy } from "../../parts/basics";
-import { unsaved } from "../../route";
-import { asCurl, type Call, databasePath, useAnswer } from "../../server";
+import { CopyRequest } from "../../parts/CopyRequest";
+import { perform } from "../../parts/performing";
+import { type Call, databasePath, useAnswer } from "../../server";
 import { editable, requireJsonObject, resultsOf } from "./stored";
 
 const POLL_MS = 2_000;
@@ -38,23 +37,13 @@ export function useStored(database: string, id?: string, isFollowed?: boolean) {
   return { answer, stored: last.current };
 }
 
-/** Makes leaving the page ask for confirmation while `hasChanges` is true. */
-export function useUnsaved(hasChanges: boolean) {
-  useLayoutEffect(() => {
-    unsaved.hasChanges = hasChanges;
-    return () => {
-      unsaved.hasChanges = false;
-    };
-  }, [hasChanges]);
-}
-
 export interface Saved {
   Id: string;
   ChangeVector: string;
 }
 
 /**
- * Returns the function that saves a document, its state, and the buttons "Copy as curl" and "Format". Saving sends the
+ * Returns the function that saves a document, its state, and the buttons that copy it and format the text. Saving sends the
  * call that `callOf` builds, also on Ctrl+S, but only while `isDue` is true. `forget` clears the error.
  */
 export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: Saved) => void) {
@@ -96,7 +85,7 @@ export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: S
     ...state,
     save,
     forget,
-    curl: <Copy label="Copy as curl" text={() => attempt(() => asCurl(callOf()))} />,
+    copy: <CopyRequest call={() => attempt(callOf)} />,
     format: (text: string, onText: (text: string) => void) => (
       <button type="button" onClick={() => attempt(() => onText(pretty(requireJsonObject(text))))}>
         Format

@@ -2,10 +2,11 @@
 import { useState } from "preact/hooks";
 import { size } from "../../format";
 import { ExactNumber, type Json, member } from "../../json";
-import { Action, perform } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty, Pending, Problem } from "../../parts/basics";
 import { FileDrop } from "../../parts/FileDrop";
 import { List } from "../../parts/List";
+import { perform } from "../../parts/performing";
 import { linkWith, route } from "../../route";
 import { databasePath, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";

@@ -1,16 +1,16 @@
 // One index: why it is stale, its errors, its terms, its batches, its map-reduce tree and its definition.
 import { count, dateOf, duration, fieldName, quoted, size } from "../../format";
 import { type Json, stringify } from "../../json";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { chosenTab, documentLink, Empty, Heading, Moment, Tabs } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
+import { Ago, Argument, Facts, Loaded } from "../../parts/display";
 import { Chart } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
 import { go, linkWith, linkWithin, route } from "../../route";
-import { databasePath, useAnswer } from "../../server";
+import { databasePath, POLL_MS, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Ago, Argument, Facts, Loaded, POLL_MS, post } from "../operations/shared";
 import { hasFailed, type IndexStats, isAutomatic, isReplacement, kindOf, Lag, PauseButton, State } from "./status";
 import { type Trial, TrialView } from "./TrialView";
 

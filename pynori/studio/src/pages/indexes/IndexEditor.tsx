@@ -1,16 +1,17 @@
 // The editor of a static index, with a test run. Parts of a definition that it has no field for are kept.
 import { useContext, useRef, useState } from "preact/hooks";
 import type { JsonObject } from "../../json";
-import { Field, Form } from "../../parts/actions";
-import { Heading, KnownCollections, Pending } from "../../parts/basics";
+import { Heading, KnownCollections, Pending, useFirstCollection } from "../../parts/basics";
+import { Loaded } from "../../parts/display";
+import { useDraft, useKept, withItem } from "../../parts/draft";
+import { Field } from "../../parts/Field";
+import { Form } from "../../parts/Form";
 import { Editor } from "../../parts/heavy";
-import { linkWithin, route } from "../../route";
-import { databasePath, useAnswer } from "../../server";
+import { useTest } from "../../parts/Test";
+import { leave, linkWithin, route } from "../../route";
+import { databasePath, post, useAnswer } from "../../server";
 import { may } from "../../session";
 import { listing } from "../documents/pagesOf";
-import { leave, useDraft, useFirstCollection, useKept, withItem } from "../operations/draft";
-import { Loaded, post } from "../operations/shared";
-import { useTest } from "../operations/Test";
 import { type Trial, TrialView } from "./TrialView";
 
 interface Options {

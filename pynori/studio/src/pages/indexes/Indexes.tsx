@@ -1,12 +1,13 @@
 // The indexes of a database on this node: state, lag, errors and progress. With `name`, one of them in detail.
 import { count, quoted, size } from "../../format";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty, Heading } from "../../parts/basics";
+import { Argument, filtered, Loaded } from "../../parts/display";
 import { List } from "../../parts/List";
 import { linkWithin, route } from "../../route";
-import { databasePath, useAnswer } from "../../server";
+import { databasePath, POLL_MS, post, useAnswer } from "../../server";
 import { may, nodeTag } from "../../session";
-import { Argument, filtered, type Instance, Loaded, POLL_MS, post } from "../operations/shared";
+import type { Instance } from "../cluster/topology";
 import { IndexDetails } from "./IndexDetails";
 import { type IndexStats, kindOf, Lag, PauseButton, State } from "./status";
 

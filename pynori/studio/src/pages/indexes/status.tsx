@@ -1,8 +1,8 @@
 // The state and the lag of an index, as the list and the details show them.
 import { count, counted } from "../../format";
-import { Action } from "../../parts/actions";
-import { databasePath } from "../../server";
-import { Badge, post, seconds } from "../operations/shared";
+import { Action } from "../../parts/Action";
+import { Badge, seconds } from "../../parts/display";
+import { databasePath, post } from "../../server";
 
 export interface IndexStats {
   Name: string;

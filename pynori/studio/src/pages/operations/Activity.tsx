@@ -1,14 +1,14 @@
 // What one database is doing: running queries, slow queries, live requests, and how its files are used.
 import { useState } from "preact/hooks";
 import { count, size } from "../../format";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { chosenTab, Heading, Tabs } from "../../parts/basics";
+import { Facts, Loaded } from "../../parts/display";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
-import { databasePath, useAnswer } from "../../server";
+import { databasePath, post, useAnswer } from "../../server";
 import { Requests, SlowQueries } from "./feeds";
 import { RunningQueries } from "./reports";
-import { Facts, Loaded, post } from "./shared";
 
 interface Report {
   DataFile: { AllocatedSpaceInBytes: number; UsedSpaceInBytes: number; FreeSpaceInBytes: number };

@@ -1,11 +1,13 @@
 // Client certificates: their rights and their expiry; generate, upload, edit and delete them.
 import { dateOf } from "../../format";
-import { Action, type FieldSpec, type Values } from "../../parts/actions";
+import { parseCount, splitList } from "../../formValues";
+import { Action } from "../../parts/Action";
 import { download, Empty, Moment } from "../../parts/basics";
+import { Badge, Loaded } from "../../parts/display";
+import type { FieldSpec, Values } from "../../parts/Field";
 import { List } from "../../parts/List";
-import { pathOf, useAnswer } from "../../server";
+import { pathOf, post, useAnswer } from "../../server";
 import { caller, may } from "../../session";
-import { Badge, Loaded, parseCount, post, splitList } from "./shared";
 
 const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;

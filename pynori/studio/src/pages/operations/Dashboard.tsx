@@ -2,11 +2,11 @@
 import { useEffect, useMemo, useState } from "preact/hooks";
 import { count, counted, dateOf, duration, size } from "../../format";
 import { Heading, Pending } from "../../parts/basics";
+import { Badge, seconds } from "../../parts/display";
 import { Chart } from "../../parts/heavy";
 import { List } from "../../parts/List";
 import { link } from "../../route";
 import { type Answer, ask, pathOf, useAnswer } from "../../server";
-import { Badge, seconds } from "./shared";
 
 const [SAMPLE_MS, HOUR_MS] = [5_000, 3_600_000];
 

@@ -1,13 +1,16 @@
 // The settings of a database: revisions, expiration, refresh, archival, limits and clients, and its whole record.
 import { useContext } from "preact/hooks";
+import { checkbox, formatTimespan, parseCount, parseTimespan } from "../../formValues";
 import type { Json } from "../../json";
-import { Action, type FieldSpec, Form, type Values } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { chosenTab, Empty, Heading, KnownCollections, Tabs } from "../../parts/basics";
+import { Badge, Facts, Loaded } from "../../parts/display";
+import type { FieldSpec, Values } from "../../parts/Field";
+import { Form } from "../../parts/Form";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
-import { databasePath, useAnswer } from "../../server";
+import { databasePath, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import { Badge, checkbox, Facts, formatTimespan, Loaded, parseCount, parseTimespan, post } from "./shared";
 
 /** How the revisions of a collection are kept. */
 interface Rule {

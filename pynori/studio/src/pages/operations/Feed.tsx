@@ -4,11 +4,12 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { count } from "../../format";
 import { type Json, stringify } from "../../json";
 import { download, Empty, Pending } from "../../parts/basics";
+import { Argument, filtered } from "../../parts/display";
 import { List, type ListColumn } from "../../parts/List";
 import { route } from "../../route";
 import { type Answer, ask } from "../../server";
 import { nodeTag } from "../../session";
-import { Argument, filtered, NodeChoice, useNodeTags } from "./shared";
+import { NodeChoice, useNodeTags } from "../cluster/topology";
 
 const [POLL_MS, KEPT_MAX, SHOWN_MAX] = [1_000, 2_000, 200];
 

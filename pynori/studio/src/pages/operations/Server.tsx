@@ -1,16 +1,17 @@
 // The operation of the nodes: alerts, queries, requests, logs, reports, backups, certificates and settings.
 import type { ComponentType } from "preact";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { chosenTab, Empty, Heading, lazy, Tabs } from "../../parts/basics";
+import { Ago, Argument, Badge, filtered, Loaded } from "../../parts/display";
 import { List } from "../../parts/List";
 import { linkWith, route } from "../../route";
-import { pathOf, urlOf, useAnswer } from "../../server";
+import { POLL_MS, pathOf, post, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
+import { NodeChoice } from "../cluster/topology";
 import { alertLink } from "./alertPage";
 import { Certificates } from "./Certificates";
 import { Logs, Requests, SlowQueries } from "./feeds";
 import { Indexing, RunningQueries, Storage, Threads, useReport } from "./reports";
-import { Ago, Argument, Badge, filtered, Loaded, NodeChoice, POLL_MS, post } from "./shared";
 
 interface Alert {
   Id: string;

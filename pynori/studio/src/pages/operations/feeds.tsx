@@ -1,13 +1,15 @@
 // The live lists of slow queries, requests and log lines.
 import { count, duration } from "../../format";
+import { checkbox } from "../../formValues";
 import { type Json, stringify } from "../../json";
-import { Action, Field } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Moment } from "../../parts/basics";
+import { Argument, Badge, Clock } from "../../parts/display";
+import { Field } from "../../parts/Field";
 import { link, linkWith, replace, route } from "../../route";
-import { databasePath, pathOf } from "../../server";
+import { databasePath, pathOf, post } from "../../server";
 import { nodeTag } from "../../session";
 import { Feed, type Page } from "./Feed";
-import { Argument, Badge, Clock, checkbox, post } from "./shared";
 
 const LEVELS = ["trace", "debug", "info", "warn", "error"];
 /** Matches the URLs that an open Studio polls. The list of requests hides them by default. */

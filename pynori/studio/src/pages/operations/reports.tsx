@@ -1,11 +1,12 @@
 // What the nodes are busy with: running queries, the cost of indexes, threads, and the disk.
 import { count, duration, size } from "../../format";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty } from "../../parts/basics";
+import { Badge, Loaded, numberColumn, seconds } from "../../parts/display";
 import { List } from "../../parts/List";
 import { link, route } from "../../route";
-import { databasePath, pathOf, useAnswer } from "../../server";
-import { Badge, Loaded, NodeChoice, numberColumn, POLL_MS, post, seconds } from "./shared";
+import { databasePath, POLL_MS, pathOf, post, useAnswer } from "../../server";
+import { NodeChoice } from "../cluster/topology";
 
 /** Requests a monitoring report of the node that the URL names, or of this node. */
 export const useReport = <Value,>(name: string, everyMs?: number) =>

@@ -1,7 +1,7 @@
 // The queries that were run in this browser. Those with a star are kept.
 import { useState } from "preact/hooks";
-import { Dialog } from "../../parts/actions";
 import { Empty, Moment } from "../../parts/basics";
+import { Dialog } from "../../parts/Dialog";
 import { List } from "../../parts/List";
 import { linkWithin } from "../../route";
 import { recall, remember } from "../../session";

@@ -2,7 +2,7 @@
 import { useContext, useMemo, useState } from "preact/hooks";
 import { count, counted } from "../../format";
 import { type Json, type JsonObject, metadata, stringify } from "../../json";
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { chosenTab, Empty, KnownCollections, lazy, Pending, Tabs } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
 import { JsonView } from "../../parts/JsonView";

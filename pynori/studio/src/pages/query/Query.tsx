@@ -3,10 +3,11 @@ import { useContext, useEffect, useLayoutEffect, useMemo, useState } from "preac
 import { queryOf } from "../../format";
 import { isObject } from "../../json";
 import type { Mark } from "../../jsonText";
-import { Copy, Empty, Heading, KnownCollections, Pending, Problem } from "../../parts/basics";
+import { Empty, Heading, KnownCollections, Pending, Problem } from "../../parts/basics";
+import { CopyRequest } from "../../parts/CopyRequest";
 import { Editor } from "../../parts/heavy";
 import { go, linkWith, route } from "../../route";
-import { type Answer, asCurl, ask, databasePath, useAnswer } from "../../server";
+import { type Answer, ask, databasePath, useAnswer } from "../../server";
 import { completion } from "./completion";
 import { addToHistory, History, historyOf, PastQueryLink } from "./History";
 import { callOf, type Found, Outcome } from "./Outcome";
@@ -163,7 +164,7 @@ export function Query({ database }: { database: string }) {
   return (
     <>
       <Heading title="Query">
-        {call && <Copy label="Copy as curl" text={asCurl(call)} />}
+        {call && <CopyRequest call={call} />}
         <History database={database} />
       </Heading>
       <QueryForm

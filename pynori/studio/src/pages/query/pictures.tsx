@@ -2,8 +2,8 @@
 import { fieldsOf } from "../../fields";
 import { dateOf } from "../../format";
 import { isNumber, isObject, type Json, type JsonObject, metadata, valueAt } from "../../json";
-import { Field } from "../../parts/actions";
 import { Empty } from "../../parts/basics";
+import { Field } from "../../parts/Field";
 import { Chart } from "../../parts/heavy";
 import { linkWith, replace, route } from "../../route";
 

@@ -1,7 +1,8 @@
 // The start page: what needs attention, the databases, and how a program reaches one.
 import { counted, dateOf, duration, size } from "../../format";
-import { Action, Field } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty, Heading, Moment, Pending } from "../../parts/basics";
+import { Field } from "../../parts/Field";
 import { link, linkWith, replace, route } from "../../route";
 import { type Database, pathOf, urlOf, useAnswer } from "../../server";
 import { caller, may } from "../../session";

@@ -1,20 +1,13 @@
 // Saves a whole database as a file.
-import { useState } from "preact/hooks";
-import { perform } from "../../parts/actions";
-import { Copy, download, Heading, Problem } from "../../parts/basics";
+import { Heading } from "../../parts/basics";
+import { CopyRequest } from "../../parts/CopyRequest";
+import { Download } from "../../parts/Download";
 import { linkWithin } from "../../route";
-import { asCurl, type Call, databasePath, urlOf } from "../../server";
+import { databasePath } from "../../server";
 
 export function Export({ database }: { database: string }) {
-  const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({});
-  const dump: Call = { path: databasePath(database, "smuggler/export"), body: {}, as: "blob" };
-  const lines = databasePath(database, "export");
-  async function save() {
-    setState({ isBusy: true });
-    const { value, error } = await perform<Blob>("Export a dump", dump);
-    setState({ error });
-    if (value) download(`${database}.ravendbdump`, value);
-  }
+  const dump = { path: databasePath(database, "smuggler/export"), body: {} };
+  const lines = { path: databasePath(database, "export") };
   return (
     <>
       <Heading title="Export" />
@@ -26,24 +19,19 @@ export function Export({ database }: { database: string }) {
             it.
           </p>
           <div class="bar">
-            <button type="button" class="primary" disabled={state.isBusy} onClick={save}>
-              {state.isBusy ? "Exporting …" : "Export a dump"}
-            </button>
-            <Copy label="Copy as curl" text={`${asCurl(dump)} -o export.ravendbdump`} />
+            <Download label="Export a dump" kind="primary" name={`${database}.ravendbdump`} call={dump} />
+            <CopyRequest call={dump} output="export.ravendbdump" />
           </div>
         </section>
         <section class="box">
           <h2>JSON Lines</h2>
           <p class="grow">A document in each line, for other programs.</p>
           <div class="bar">
-            <a class="button" href={urlOf(lines)} download={`${database}.jsonl`}>
-              Export as JSON lines
-            </a>
-            <Copy label="Copy as curl" text={`${asCurl({ path: lines })} -o export.jsonl`} />
+            <Download label="Export as JSON lines" name={`${database}.jsonl`} call={lines} />
+            <CopyRequest call={lines} output="export.jsonl" />
           </div>
         </section>
       </div>
-      <Problem error={state.error} />
       <p class="quiet">
         For CSV, open a collection or <a href={linkWithin("databases/query")}>run a query</a>.
       </p>

@@ -2,8 +2,8 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { count, counted } from "../../format";
 import { type JsonObject, member } from "../../json";
-import { Field, type Values } from "../../parts/actions";
 import { download, Pending } from "../../parts/basics";
+import { Field, type Values } from "../../parts/Field";
 import { List } from "../../parts/List";
 import { Table } from "../../parts/Table";
 import { linkWithin } from "../../route";

@@ -1,9 +1,13 @@
 // The actions that create a database: an empty one, one with sample data, or one for an imported file.
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
-import { Action, Dialog, type FieldSpec, Form, perform, type Values } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Problem } from "../../parts/basics";
+import { Dialog } from "../../parts/Dialog";
+import type { FieldSpec, Values } from "../../parts/Field";
 import { FileDrop } from "../../parts/FileDrop";
+import { Form } from "../../parts/Form";
+import { perform } from "../../parts/performing";
 import { go, link } from "../../route";
 import { type Call, databasePath, pathOf, useAnswer } from "../../server";
 import { nodeTag } from "../../session";

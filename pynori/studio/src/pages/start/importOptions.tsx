@@ -1,5 +1,5 @@
 // The form fields for the options of an import. Flags that the server's error messages suggest become buttons.
-import type { FieldSpec } from "../../parts/actions";
+import type { FieldSpec } from "../../parts/Field";
 
 const DETECT = ["", "Detect"] as const;
 

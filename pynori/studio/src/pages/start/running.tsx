@@ -1,9 +1,10 @@
 // The button that starts an import, with its progress and its error.
 import { useState } from "preact/hooks";
-import { perform } from "../../parts/actions";
-import { Copy, Problem } from "../../parts/basics";
+import { Problem } from "../../parts/basics";
+import { CopyRequest } from "../../parts/CopyRequest";
 import { Operation } from "../../parts/Operation";
-import { asCurl, ask, type Call, databasePath } from "../../server";
+import { perform } from "../../parts/performing";
+import { ask, type Call, databasePath } from "../../server";
 
 export const PREVIEW_SIZE_BYTES = 16 * 2 ** 20; // only so much of a file is sent for a preview, if its beginning can be read alone
 // Progress is first requested after this delay, because the server knows the operation only once the upload has begun.
@@ -44,7 +45,7 @@ export function Run<Result>({ database, callOf, disabled, onResult }: Props<Resu
         >
           Import
         </button>
-        <Copy label="Copy as curl" text={() => asCurl(callOf())} />
+        <CopyRequest call={() => callOf()} />
       </div>
       {state.id !== undefined && <Operation id={state.id} database={database} label="The import" />}
       <Problem error={state.error} />

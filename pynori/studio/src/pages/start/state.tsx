@@ -1,5 +1,5 @@
 // Shows which nodes hold a database and whether this node serves it.
-import { Action } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty, Heading, Problem } from "../../parts/basics";
 import { link, route } from "../../route";
 import type { Database } from "../../server";

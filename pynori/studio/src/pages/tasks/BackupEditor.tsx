@@ -1,11 +1,13 @@
 // The editor of a backup task: destinations, schedule and retention. And a backup without a task.
 import { useState } from "preact/hooks";
-import { Dialog, Field, Form } from "../../parts/actions";
+import { formatTimespan, parseCount, parseTimespan } from "../../formValues";
+import { Dialog } from "../../parts/Dialog";
+import { useDraft } from "../../parts/draft";
+import { Field } from "../../parts/Field";
+import { Form } from "../../parts/Form";
 import { Operation, type Started } from "../../parts/Operation";
-import { databasePath } from "../../server";
+import { databasePath, post } from "../../server";
 import { may } from "../../session";
-import { useDraft } from "../operations/draft";
-import { formatTimespan, parseCount, parseTimespan, post } from "../operations/shared";
 import { DestinationFields, type Destinations } from "./destination";
 import type { Common, EditorProps } from "./kinds";
 import { Schedule } from "./Schedule";

@@ -1,13 +1,13 @@
 // The editor of change data capture: tables are picked from the source, and their mapping is then edited as JSON.
 import type { Json } from "../../json";
 import { Problem } from "../../parts/basics";
+import { Loaded } from "../../parts/display";
+import { useDraft } from "../../parts/draft";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
-import { databasePath } from "../../server";
-import { useDraft } from "../operations/draft";
-import { Loaded, post } from "../operations/shared";
-import { useTest } from "../operations/Test";
+import { useTest } from "../../parts/Test";
+import { databasePath, post } from "../../server";
 import type { Common, EditorProps } from "./kinds";
 import { TaskFrame } from "./TaskFrame";
 

@@ -1,12 +1,17 @@
 // Connection strings: their list, and the dialog that creates, changes and tests one. The list shows no secrets.
 import { useRef, useState } from "preact/hooks";
-import { Action, Dialog, Field, type FieldSpec, Form, type Values } from "../../parts/actions";
+import { splitList } from "../../formValues";
+import { Action } from "../../parts/Action";
 import { Empty, Problem } from "../../parts/basics";
+import { Dialog } from "../../parts/Dialog";
+import { Loaded } from "../../parts/display";
+import { Field, type FieldSpec, type Values } from "../../parts/Field";
+import { Form } from "../../parts/Form";
 import { List } from "../../parts/List";
-import { databasePath, useAnswer } from "../../server";
+import { useTest } from "../../parts/Test";
+import { databasePath, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import { addressOf, Loaded, post, splitList } from "../operations/shared";
-import { useTest } from "../operations/Test";
+import { addressOf } from "../cluster/topology";
 import { type Bucket, bucketFields, bucketOf } from "./destination";
 import type { StringType } from "./kinds";
 

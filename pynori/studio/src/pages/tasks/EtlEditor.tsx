@@ -1,14 +1,15 @@
 // The editor of the ETL tasks that send documents elsewhere. A test runs one script on one document, and writes nothing.
 import { useState } from "preact/hooks";
+import { splitList } from "../../formValues";
 import type { Json } from "../../json";
-import { Field } from "../../parts/actions";
-import { Problem } from "../../parts/basics";
+import { Problem, useFirstCollection } from "../../parts/basics";
+import { Loaded } from "../../parts/display";
+import { useDraft, withItem } from "../../parts/draft";
+import { Field } from "../../parts/Field";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
-import { databasePath, useAnswer } from "../../server";
-import { useDraft, useFirstCollection, withItem } from "../operations/draft";
-import { Loaded, post, splitList } from "../operations/shared";
-import { useTest } from "../operations/Test";
+import { useTest } from "../../parts/Test";
+import { databasePath, post, useAnswer } from "../../server";
 import { useConnections } from "./Connections";
 import { type Common, type EditorProps, KINDS } from "./kinds";
 import { Schedule } from "./Schedule";

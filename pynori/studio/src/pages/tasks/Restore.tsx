@@ -1,13 +1,15 @@
 // Lists the backups in a folder or a bucket, and restores one as a new database.
 import { useState } from "preact/hooks";
 import { count } from "../../format";
-import { Action, Field, Form, type Values } from "../../parts/actions";
+import { Action } from "../../parts/Action";
 import { Empty, Moment } from "../../parts/basics";
+import { Badge, Loaded } from "../../parts/display";
+import { Field, type Values } from "../../parts/Field";
+import { Form } from "../../parts/Form";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
 import { link, linkWith, replace, route } from "../../route";
-import { databasePath, pathOf, useAnswer } from "../../server";
-import { Badge, Loaded, post } from "../operations/shared";
+import { databasePath, pathOf, post, useAnswer } from "../../server";
 import { type Destinations, keyOf, PLACES, placeFields, placeOf } from "./destination";
 
 const SHOWN_STEP = 100;

@@ -1,5 +1,5 @@
 // A field for a cron expression. It offers common schedules, and describes the chosen one in words.
-import { Field } from "../../parts/actions";
+import { Field } from "../../parts/Field";
 
 const DAYS = ["Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday", "Sunday"];
 const USUAL = ["* * * * *", "*/10 * * * *", "0 * * * *", "0 */6 * * *", "0 2 * * *", "0 2 * * 0"];

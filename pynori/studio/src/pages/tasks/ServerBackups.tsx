@@ -1,11 +1,15 @@
 // The backup tasks that apply to all databases, also to those created later.
-import { Action, Field, Form } from "../../parts/actions";
+
+import { splitList } from "../../formValues";
+import { Action } from "../../parts/Action";
 import { Empty } from "../../parts/basics";
+import { Badge, Loaded } from "../../parts/display";
+import { useDraft } from "../../parts/draft";
+import { Field } from "../../parts/Field";
+import { Form } from "../../parts/Form";
 import { List } from "../../parts/List";
-import { linkWith, route } from "../../route";
-import { pathOf, useAnswer } from "../../server";
-import { leave, useDraft } from "../operations/draft";
-import { Badge, Loaded, post, splitList } from "../operations/shared";
+import { leave, linkWith, route } from "../../route";
+import { pathOf, post, useAnswer } from "../../server";
 import { type Backup, newBackup, useBackup } from "./BackupEditor";
 import { inWords } from "./Schedule";
 

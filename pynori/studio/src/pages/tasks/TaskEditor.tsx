@@ -1,10 +1,10 @@
 // Chooses the type of a new task, or loads the definition of one, and shows its editor.
 import type { ComponentType } from "preact";
 import { Heading, Pending } from "../../parts/basics";
+import { useKept } from "../../parts/draft";
 import { linkWith, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { useKept } from "../operations/draft";
 import { BackupEditor } from "./BackupEditor";
 import { CaptureEditor } from "./CaptureEditor";
 import { EtlEditor } from "./EtlEditor";

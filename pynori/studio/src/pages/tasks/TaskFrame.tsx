@@ -1,11 +1,12 @@
 // The form of a task, with the fields that all types have: name, connection string and preferred node.
-import { Field, Form } from "../../parts/actions";
-import { linkWithin } from "../../route";
+
+import { checkbox } from "../../formValues";
+import { Field } from "../../parts/Field";
+import { Form } from "../../parts/Form";
+import { leave, linkWithin } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import type { GroupInfo } from "../cluster/groups";
-import { leave } from "../operations/draft";
-import { checkbox } from "../operations/shared";
 import { ConnectionButton, useConnections, useConnectionTest } from "./Connections";
 import { type FrameProps, KINDS } from "./kinds";
 

@@ -1,23 +1,15 @@
 // All tasks of a database in one list, with its connection strings and the restore of backups.
 import { useEffect, useState } from "preact/hooks";
 import { count, counted, size } from "../../format";
-import { Action } from "../../parts/actions";
+import { parseTimespan } from "../../formValues";
+import { Action } from "../../parts/Action";
 import { chosenTab, Empty, Heading, lazy, Tabs } from "../../parts/basics";
+import { Ago, Badge, Loaded, seconds } from "../../parts/display";
 import { List } from "../../parts/List";
 import { link, linkWithin, replace, route } from "../../route";
-import { databasePath, pathOf, useAnswer } from "../../server";
+import { databasePath, POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
-import {
-  Ago,
-  Badge,
-  type Instance,
-  Loaded,
-  POLL_MS,
-  parseTimespan,
-  post,
-  seconds,
-  type TaskStatus,
-} from "../operations/shared";
+import type { Instance, TaskStatus } from "../cluster/topology";
 import { Connections } from "./Connections";
 import { isPipeline, KINDS, permissionFor, type Task } from "./kinds";
 import { Restore } from "./Restore";

@@ -1,9 +1,11 @@
 // The form fields for a folder or an S3 bucket, which backups, restores, snapshots and Parquet tasks share.
 import { useState } from "preact/hooks";
-import { Field, type FieldSpec, type Values } from "../../parts/actions";
+import { checkbox } from "../../formValues";
 import { Copy, Problem } from "../../parts/basics";
-import { checkbox, Loaded, post } from "../operations/shared";
-import { useTest } from "../operations/Test";
+import { Loaded } from "../../parts/display";
+import { Field, type FieldSpec, type Values } from "../../parts/Field";
+import { useTest } from "../../parts/Test";
+import { post } from "../../server";
 
 export type Bucket = Record<string, string | boolean | null | undefined>;
 

@@ -1,14 +1,15 @@
 // The editors of external replication and of subscriptions.
 import { queryOf } from "../../format";
+import { formatTimespan, parseTimespan } from "../../formValues";
 import type { Json } from "../../json";
-import { Field } from "../../parts/actions";
-import { Empty } from "../../parts/basics";
+import { Empty, useFirstCollection } from "../../parts/basics";
+import { Loaded } from "../../parts/display";
+import { useDraft } from "../../parts/draft";
+import { Field } from "../../parts/Field";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
-import { databasePath } from "../../server";
-import { useDraft, useFirstCollection } from "../operations/draft";
-import { formatTimespan, Loaded, parseTimespan, post } from "../operations/shared";
-import { useTest } from "../operations/Test";
+import { useTest } from "../../parts/Test";
+import { databasePath, post } from "../../server";
 import type { Common, EditorProps } from "./kinds";
 import { TaskFrame } from "./TaskFrame";
 

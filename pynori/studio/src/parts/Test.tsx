@@ -1,7 +1,7 @@
 // The test button of an editor, and the result of its last run.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { perform } from "../../parts/actions";
-import type { Answer, Call } from "../../server";
+import type { Answer, Call } from "../server";
+import { perform } from "./performing";
 
 /**
  * Returns a button that sends `call`, and the response to its last run. If `call` throws an Error, its message becomes

@@ -1,0 +1,55 @@
+// Converts between stored values and the text of form fields. A parser's error names the field by its label.
+
+export const splitList = (text: string) =>
+  text
+    .split(/[\n,]/)
+    .map((item) => item.trim())
+    .filter(Boolean);
+
+/** Parses a whole number from a form field, and returns null if it is empty. An error names the field by `label`. */
+export function parseCount(label: string, text: string): number | null {
+  if (!text.trim()) return null;
+  if (!/^\d{1,15}$/.test(text.trim())) throw new Error(`${label} must be a whole number, got '${text}'.`);
+  return Number(text);
+}
+
+const UNIT_SECONDS: Record<string, number> = {
+  s: 1,
+  sec: 1,
+  second: 1,
+  m: 60,
+  min: 60,
+  minute: 60,
+  h: 3_600,
+  hour: 3_600,
+  d: 86_400,
+  day: 86_400,
+  w: 604_800,
+  week: 604_800,
+};
+
+/**
+ * Converts a duration such as "14d" or "90 min" to the server's form, as in "14.00:00:00", which it also accepts. It
+ * returns null if the field is empty.
+ */
+export function parseTimespan(label: string, given: string): string | null {
+  const text = given.trim();
+  if (!text || /^(\d+\.)?\d\d:\d\d:\d\d(\.\d+)?$/.test(text)) return text || null;
+  const [, amount, unit] = /^(\d{1,7}) ?(?!ms$)([a-z]+?)s?$/.exec(text.toLowerCase()) ?? [];
+  if (!Object.hasOwn(UNIT_SECONDS, unit ?? ""))
+    throw new Error(`${label} must be a duration such as 30m, 12h or 14d, got '${text}'.`);
+  const total = Number(amount) * UNIT_SECONDS[unit];
+  return `${Math.floor(total / 86_400)}.${new Date((total % 86_400) * 1_000).toISOString().slice(11, 19)}`;
+}
+
+/** The reverse of `parseTimespan`. */
+export function formatTimespan(given?: string | null): string {
+  const [, days = "0", ...rest] = /^(?:(\d+)\.)?(\d\d):(\d\d):(\d\d)(?:\.0+)?$/.exec(given ?? "") ?? [];
+  if (!rest.length) return given ?? "";
+  const total = Number(days) * 86_400 + rest.reduce((sum, part) => sum * 60 + Number(part), 0);
+  const unit = ["d", "h", "m", "s"].find((candidate) => total % UNIT_SECONDS[candidate] === 0)!;
+  return total ? `${total / UNIT_SECONDS[unit]}${unit}` : "";
+}
+
+/** Returns the properties that make a field a checkbox with this state. */
+export const checkbox = (isOn?: unknown) => ({ type: "checkbox", value: isOn ? "true" : "" });

@@ -1,0 +1,56 @@
+// A button that sends a request: at once, or from a dialog.
+import { useState } from "preact/hooks";
+import { may, type Need } from "../session";
+import { Dialog } from "./Dialog";
+import type { Values } from "./Field";
+import { Form, type FormProps } from "./Form";
+import { announce, announceFailure, perform } from "./performing";
+
+interface ActionProps<Value> extends FormProps<Value> {
+  /** The title of the dialog, which names what is destroyed. An action with a title, fields or children asks first. */
+  title?: string;
+  /** The text of the dialog's button; the default is `label`. */
+  submit?: string;
+  /** The permission without which the button is not drawn. */
+  needs?: Need;
+  disabled?: boolean;
+  isWide?: boolean;
+}
+
+export function Action<Value>(props: ActionProps<Value>) {
+  const { label, title, call, onDone, done = `${title?.replace(/\?$/, "") ?? label}: done.` } = props;
+  const [isActive, setActive] = useState(false);
+  const asks = Boolean(title || props.fields || props.children);
+  if (props.needs && !may(props.needs)) return null;
+
+  async function start() {
+    if (isActive) return;
+    setActive(true);
+    if (asks) return;
+    const request = typeof call === "function" ? call({}) : call;
+    const answer = await perform<Value>(label, request);
+    const error = answer.error ?? props.check?.(answer.value!);
+    setActive(false);
+    if (error) return announceFailure(label, request, error);
+    if (done) announce(label, request, done);
+    onDone?.(answer.value!, {});
+  }
+
+  function finish(value: Value, values: Values) {
+    setActive(false);
+    onDone?.(value, values);
+  }
+
+  return (
+    <>
+      <button type="button" class={props.kind} disabled={props.disabled} aria-busy={isActive && !asks} onClick={start}>
+        {label}
+      </button>
+      {isActive && asks && (
+        <Dialog title={title ?? label} isWide={props.isWide} onClose={() => setActive(false)}>
+          <Form {...props} label={props.submit ?? label} done={done} onDone={finish} />
+        </Dialog>
+      )}
+    </>
+  );
+}

@@ -1,0 +1,29 @@
+// The buttons that copy a request as a curl command or as a Python program.
+import { bodyOf, type Call, methodOf, urlOf } from "../server";
+import { asCurl } from "../snippets/curl";
+import { asPython } from "../snippets/python";
+import type { CopiedRequest } from "../snippets/request";
+import { Copy } from "./basics";
+
+interface Props {
+  /** A function is asked at the time of the click, and returns undefined if the request cannot be built. */
+  call: Call | (() => Call | undefined);
+  /** The file into which the response is written. */
+  output?: string;
+  /** Returns a program that does the same through `pynori.open`. Without it, the program sends the request itself. */
+  program?: () => string | undefined;
+}
+
+export function CopyRequest({ call: given, output, program }: Props) {
+  function written(write: (request: CopiedRequest) => string): string | undefined {
+    const call = typeof given === "function" ? given() : given;
+    if (!call) return undefined;
+    return write({ method: methodOf(call), url: urlOf(call.path), headers: call.headers, body: bodyOf(call), output });
+  }
+  return (
+    <span class="joined">
+      <Copy label="Copy as curl" text={() => written(asCurl)} />
+      <Copy label="Copy as Python" caption="Python" text={() => program?.() ?? written(asPython)} />
+    </span>
+  );
+}

@@ -1,0 +1,107 @@
+// A form that sends one request. What is typed into it counts as unsaved work until that request succeeds.
+import type { ComponentChildren } from "preact";
+import { useCallback, useContext, useState } from "preact/hooks";
+import type { Call } from "../server";
+import { EnclosingDialog, ReportEdit, useUnsaved } from "../unsaved";
+import { Problem } from "./basics";
+import { CopyRequest } from "./CopyRequest";
+import { Field, type FieldSpec, type Values } from "./Field";
+import { announce, perform } from "./performing";
+
+export interface FormProps<Value> {
+  /** The text of its button. */
+  label: string;
+  kind?: "primary" | "danger";
+  fields?: FieldSpec[];
+  /** A function may throw an Error, whose message is shown. */
+  call: Call | ((values: Values) => Call);
+  /** The button works only after this name has been typed. */
+  typeToConfirm?: string;
+  /** The notice after success: a sentence that says what has happened. */
+  done?: string;
+  /** Finds an error in a response whose status is a success. */
+  check?: (value: Value) => string | false | undefined;
+  onDone?: (value: Value, values: Values) => void;
+  /** Adds a Cancel button. A form in a dialog has one anyway, which closes the dialog. */
+  onCancel?: () => void;
+  /** Further buttons. */
+  buttons?: ComponentChildren;
+  children?: ComponentChildren | ((values: Values) => ComponentChildren);
+}
+
+/** Returns the initial values of fields: a field's own, or else that of its first option. */
+export const valuesOf = (fields: FieldSpec[]): Values =>
+  Object.fromEntries(fields.map(({ name, value, options }) => [name, value ?? [options?.[0] ?? ""].flat()[0]]));
+
+/** Shows fields and a button that sends the call built from their values. An error is shown within the form. */
+export function Form<Value>(props: FormProps<Value>) {
+  const { label, kind = "primary", fields = [], call, typeToConfirm, children } = props;
+  const [changed, setChanged] = useState<Values>({});
+  const [confirmation, setConfirmation] = useState("");
+  const [state, setState] = useState<{ isBusy?: boolean; error?: string }>({});
+  const [editCount, setEditCount] = useState(0);
+  const [savedEditCount, setSavedEditCount] = useState(0);
+  const countEdit = useCallback(() => setEditCount((last) => last + 1), []);
+  useUnsaved(editCount > savedEditCount);
+  const dialog = useContext(EnclosingDialog);
+  const cancel = props.onCancel ?? dialog?.close;
+  const values = { ...valuesOf(fields), ...changed };
+  const isHeld = Boolean(state.isBusy) || (typeToConfirm !== undefined && confirmation !== typeToConfirm);
+
+  /** Builds the call from the present values. If they are invalid, it shows the error and returns undefined. */
+  function buildCall(): Call | undefined {
+    try {
+      return typeof call === "function" ? call(values) : call;
+    } catch (error) {
+      setState({ error: (error as Error).message });
+    }
+  }
+
+  async function submit(event: Event) {
+    event.preventDefault();
+    event.stopPropagation();
+    const request = !isHeld && buildCall();
+    if (!request) return;
+    setState({ isBusy: true });
+    const answer = await perform<Value>(label, request);
+    const error = answer.error ?? (props.check?.(answer.value!) || undefined);
+    setState({ error });
+    if (error) return;
+    setSavedEditCount(editCount);
+    if (props.done) announce(label, request, props.done);
+    props.onDone?.(answer.value!, values);
+  }
+
+  return (
+    <form class="stack" onSubmit={submit}>
+      <ReportEdit.Provider value={countEdit}>
+        {fields.map((field) => (
+          <Field
+            key={field.name}
+            {...field}
+            value={values[field.name]}
+            onChange={(value) => setChanged((last) => ({ ...last, [field.name]: value }))}
+          />
+        ))}
+        {typeof children === "function" ? children(values) : children}
+      </ReportEdit.Provider>
+      {typeToConfirm !== undefined && (
+        <Field label={`Type ${typeToConfirm} to confirm`} value={confirmation} onChange={setConfirmation} />
+      )}
+      <Problem error={state.error} />
+      <div class="bar">
+        <button type="submit" class={kind} disabled={isHeld}>
+          {label}
+        </button>
+        {props.buttons}
+        {cancel && (
+          <button type="button" onClick={cancel}>
+            Cancel
+          </button>
+        )}
+        <span class="grow" />
+        <CopyRequest call={buildCall} />
+      </div>
+    </form>
+  );
+}

@@ -1,0 +1,21 @@
+// Hooks for the value that an editor is changing.
+import { useRef, useState } from "preact/hooks";
+import { useUnsaved } from "../unsaved";
+
+/** Returns a draft and a function that changes some of its fields. Any change counts as unsaved work. */
+export function useDraft<Draft extends object>(first: Draft): [Draft, (changed: Partial<Draft>) => void] {
+  const [draft, setDraft] = useState<Draft>();
+  useUnsaved(Boolean(draft));
+  return [draft ?? first, (changed) => setDraft((last) => ({ ...(last ?? first), ...changed }))];
+}
+
+/** Returns a copy of a list with one item changed or, if `changed` is absent, removed. */
+export const withItem = <Item>(list: Item[], index: number, changed?: Partial<Item>) =>
+  changed ? list.with(index, { ...list[index], ...changed }) : list.toSpliced(index, 1);
+
+/** The last value that was loaded under a key, so that a failed refresh does not take an editor away. */
+export function useKept<Value>(value: Value | undefined, key?: string): Value | undefined {
+  const kept = useRef({ key, value });
+  if (value || key !== kept.current.key) kept.current = { key, value };
+  return kept.current.value;
+}
