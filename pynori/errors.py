@@ -264,7 +264,7 @@ class CounterMoved(ConcurrencyError):
 
 
 class PreconditionFailed(Conflict):
-    """The document exists, but `If-None-Match: *` requires a new one."""
+    """A condition of the request, such as `If-None-Match: *`, does not hold for what is stored."""
 
     status = 412
     code = "precondition_failed"

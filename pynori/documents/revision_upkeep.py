@@ -27,6 +27,7 @@ from pynori.documents.revisions import (
     changed_count,
     delete_revisions,
     enforce_rules,
+    force_revision,
     history,
     is_deletion,
     json_of,
@@ -36,7 +37,7 @@ from pynori.documents.revisions import (
     ticks_of,
 )
 from pynori.documents.uploads import Upload
-from pynori.errors import ConcurrencyError, Conflict, OperationFailed, with_our_errors
+from pynori.errors import ConcurrencyError, Conflict, OperationFailed, PreconditionFailed, with_our_errors
 
 Found = TypeVar("Found")
 
@@ -140,8 +141,17 @@ async def empty_bin(database: Database, before: int) -> None:
 # ---------------------------------------------------------------- reverting
 
 
-async def revert_documents(database: Database, change_vectors: Mapping[str, str]) -> None:
-    """Give each id the content of one of its revisions, in one transaction. Raises: OperationFailed, Conflict."""
+async def revert_documents(
+    database: Database,
+    change_vectors: Mapping[str, str],
+    expected: Mapping[str, str] | None = None,
+    keeps_current: bool = False,
+) -> None:
+    """Give each id the content of one of its revisions, in one transaction. Raises: OperationFailed, Conflict.
+
+    expected: the change vectors that documents must have now, or "" for one that must not exist.
+    keeps_current: each document is first kept as a revision, unless it is one.
+    """
 
     def plan(snapshot: DocumentSnapshot) -> Batch:
         batch = Batch()
@@ -149,6 +159,13 @@ async def revert_documents(database: Database, change_vectors: Mapping[str, str]
             revision = snapshot.revision(change_vector, True)
             if revision is None or not snapshot.extension_count(Kind.REVISION, id, revision.name):
                 raise OperationFailed(f"Revision with the cv {change_vector[:200]} doesn't exist (id: '{id[:200]}')")
+            present = snapshot.head(id)
+            present_vector = "" if present is None else present.change_vector
+            if (expected or {}).get(id, present_vector) != present_vector:
+                raise PreconditionFailed(f"the document '{id[:200]}' has changed, so nothing was reverted")
+            if keeps_current and present is not None:
+                batch.check(id, present_vector)
+                force_revision(id, keeps_vector=True).add(batch)
             _add_revert(batch, snapshot, id, revision)
         return batch
 

@@ -31,6 +31,31 @@ prefers. A short stream of documents by prefix or of a query's results is sent i
 A single document that is read by id may be sent uncompressed at any size. `Http.UseResponseCompression=false`
 turns response compression off.
 
+## Conditional changes of the configuration
+
+`GET /databases/{db}/definition?kind=KIND&name=NAME` returns a part of a database's configuration as `Definition`, and
+its `Version`, which is also the `ETag`. Both are null if it does not exist. `GET /admin/definition` does the same for
+the server. A request that replaces or deletes such a part may have `If-Match: "VERSION"`, or `If-None-Match: *` if the
+part must not exist yet. When the condition does not hold, the status is 412 and nothing changes.
+
+| `kind` | `name` | of |
+| --- | --- | --- |
+| `revisions`, `conflict-revisions`, `revisions-bin`, `conflict-solver` | | a database |
+| `expiration`, `refresh`, `data-archival`, `time-series`, `settings` | | a database |
+| `index` | its name | a database |
+| `task`, `subscription` | its id | a database |
+| `connection-string` | its type and name, such as `Sql/warehouse` | a database |
+| `client` | | a database, or the server |
+| `analyzer`, `sorter` | its name | a database, or the server |
+| `backup` | the id of a server-wide task | the server |
+| `snapshot-schedule` | its name | the server |
+| `certificate` | its thumbprint | the server |
+
+A version is a hash of the definition as the caller may see it, and is the same on all nodes. An ETL or CDC task gets a
+new id at each change; `Name` in the response is the id under which it can always be read. A conditional request
+deploys one index, analyzer or sorter at a time. While a node runs version 0.2.0, two conditional changes in the same
+instant may both succeed if they concern an index, a subscription, an analyzer, a sorter or the server.
+
 ## Errors
 
 An error is a JSON object with `Url`, `Type`, `Message` and `Error`. `Type` is the name of a .NET exception: clients use
@@ -43,7 +68,7 @@ its last part. The header `Pynori-Error` has the `code` of its class in `pynori.
 | 404 | | the document or value does not exist |
 | 409 | `ConcurrencyException` | a different version of the document is stored |
 | 410 | `DatabaseNotRelevantException` | the database is on other nodes |
-| 412 | `ConcurrencyException` | `If-Match` or `If-None-Match` with `*` or a list does not hold |
+| 412 | `ConcurrencyException` | a condition on a definition does not hold, or one on a document with `*` or a list |
 | 415 | `NotSupportedException` | the `Content-Encoding` of the body is not zstd or gzip |
 | 500 | `RavenTimeoutException` | the save is stored, but its wait for replicas or indexes has ended. Do not retry it |
 | 500 | `TimeoutException` | the write was not confirmed, and may be stored. Read before you retry it |

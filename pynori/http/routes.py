@@ -26,6 +26,7 @@ from pynori.http.handlers import (
     console,
     counters,
     databases,
+    definitions,
     diagnostics,
     documents,
     etl,
@@ -71,7 +72,7 @@ NONE, READ, WRITE = Permission.NONE, Permission.READ, Permission.WRITE
 DATABASE_ADMIN, OPERATOR = Permission.DATABASE_ADMIN, Permission.OPERATOR
 CLUSTER_ADMIN = Permission.CLUSTER_ADMIN
 
-ROUTES: tuple[Route, ...] = (
+_ROWS: tuple[Route, ...] = (
     Route("GET", "/", studio.start, NONE),
     audited(Route("POST", "/admin/alerts/dismiss", monitor.dismiss, READ)),
     Route("DELETE", "/admin/analyzers", code_definitions.delete_analyzer, OPERATOR),
@@ -127,6 +128,7 @@ ROUTES: tuple[Route, ...] = (
     whole("POST", "/admin/databases/topology/modify", databases.modify_topology, OPERATOR),
     Route("POST", "/admin/databases/verify", replication.verify, OPERATOR),
     Route("GET", "/admin/debug/memory/stats", diagnostics.memory, OPERATOR),
+    Route("GET", "/admin/definition", definitions.get, OPERATOR),
     Route("GET", "/admin/logs/configuration", monitoring.get_log_configuration, OPERATOR),
     whole("POST", "/admin/logs/configuration", monitoring.set_log_configuration, OPERATOR),
     Route("GET", "/admin/monitoring/checklist", monitor.checklist, OPERATOR),
@@ -259,6 +261,7 @@ ROUTES: tuple[Route, ...] = (
     Route("POST", "/databases/{db}/debug/queries/kill", queries.kill, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/debug/queries/running", queries.running, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/debug/storage/report", statistics.storage_report, READ),
+    Route("GET", "/databases/{db}/definition", definitions.get, READ, loads=False),
     Route("DELETE", "/databases/{db}/docs", documents.delete, WRITE, operation="delete"),
     Route("GET", "/databases/{db}/docs", documents.get, READ, operation="get"),
     Route("HEAD", "/databases/{db}/docs", documents.head, READ, operation="get"),
@@ -379,3 +382,4 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/studio/{file}", studio.get, NONE),
     Route("GET", "/topology", topology.database, READ),
 )
+ROUTES: tuple[Route, ...] = tuple(map(definitions.with_conditions, _ROWS))

@@ -212,3 +212,28 @@ def test_names_and_settings_reach_no_file(certificates, tmp_path: Path, dead_url
         assert not any(path.is_socket() for path in tmp_path.rglob("*"))
     assert sorted(path.name for path in tmp_path.iterdir()) == ["data", "outside.csv"]
     assert outside.read_text() == "word\nprivate\n"
+
+
+def test_a_definition_and_its_version_show_no_more_than_other_routes(node: Node) -> None:
+    reader, admin = node.user(own="Read"), node.user(own="Admin")
+    strings, target = (
+        "/databases/own/admin/connection-strings",
+        "/databases/own/definition?kind=connection-string&name=Sql/v",
+    )
+    seen = []
+    for password in ("first", "second"):
+        string = {"Type": "Sql", "Name": "v", "ConnectionString": f"postgresql://u:{password}@127.0.0.1:1/d"}
+        node.root.call("PUT", strings, string)
+        assert node.root.call("GET", target)["Definition"] == string
+        seen.append(admin.call("GET", target))
+    assert seen[0] == seen[1]
+    assert seen[0]["Definition"]["ConnectionString"] is None
+    reader.refusal("GET", target)
+    reader.call("GET", "/databases/own/definition?kind=revisions")
+    reader.refusal("POST", "/admin/replication/conflicts/solver?name=other", {}, If_Match='"x"')
+    admin.call("DELETE", f"{strings}?type=Sql&connectionString=v", If_Match=f'"{seen[0]["Version"]}"')
+
+    rights = node.root.call("GET", f"/admin/definition?kind=certificate&name={reader.thumbprint}")
+    edit = ("POST", "/admin/certificates/edit", rights["Definition"] | {"Name": "renamed"})
+    node.root.call(*edit, 201, If_Match=f'"{rights["Version"]}"')
+    node.root.call(*edit, 412, If_Match=f'"{rights["Version"]}"')

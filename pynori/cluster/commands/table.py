@@ -14,11 +14,13 @@ from pynori.cluster.commands import (
     cdc_slots,
     certificates,
     compare_exchange,
+    conditions,
     configuration,
     databases,
     identities,
     indexes,
     instance_files,
+    levels,
     nodes,
     removals,
     requests,
@@ -53,11 +55,21 @@ def once(view: View, fields: Fields, index: int) -> tuple[int, Any]:
     return index, result
 
 
+def if_unchanged(view: View, fields: Fields, index: int) -> Any:
+    """Apply a command if a value is still as its proposer read it, and return the command's result.
+
+    fields: table, key, members, digest: of the value; name, version, fields: of the command.
+    """
+    conditions.check_unchanged(view, fields)
+    levels.note_level(view)
+    return COMMANDS[(fields["name"], fields["version"])].apply(view, fields["fields"], index)
+
+
 def is_known(name: str, version: int, fields: Fields) -> bool:
     """Whether this version has the command, and the one that it wraps."""
     if (name, version) not in COMMANDS:
         return False
-    return name != "once" or is_known(fields["name"], fields["version"], fields["fields"])
+    return name not in ("once", "if_unchanged") or is_known(fields["name"], fields["version"], fields["fields"])
 
 
 COMMANDS: dict[tuple[str, int], Command] = {
@@ -100,6 +112,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("definitions.delete", 1, configuration.delete_definition),
         Command("identity.next", 1, identities.take),
         Command("identity.seed", 1, identities.seed),
+        Command("if_unchanged", 1, if_unchanged),
         Command("index.put", 1, indexes.put),
         Command("index.put", 2, indexes.put_together),
         Command("index.put_auto", 1, indexes.put_auto),

@@ -24,6 +24,7 @@ from pynori_core.base import EngineError
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields
+from pynori.cluster.consensus import preconditions
 from pynori.cluster.consensus.proposals import Agreed, Proposals
 from pynori.cluster.consensus.raft_log import RaftLog
 from pynori.cluster.consensus.reads import ReadBarriers
@@ -247,6 +248,12 @@ class Driver:
         Raises: what the command raises (the state is unchanged then), NoLeader, Overloaded, LimitExceeded,
         StorageFailed; OutcomeNotKnown when it is not known whether the command will be applied.
         """
+        precondition = preconditions.CURRENT.get()
+        if precondition is not None and precondition.guards(name, fields):
+            return await precondition.propose(self._state_machine.tables, self._propose, name, fields, version)
+        return await self._propose(name, fields, version)
+
+    async def _propose(self, name: str, fields: Fields, version: int) -> Agreed:
         self._check_open()
         self._check_leader_is_heard()
         number = self._proposals.add(name, version, fields)

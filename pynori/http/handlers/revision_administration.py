@@ -75,10 +75,16 @@ async def delete(request: Request) -> Response:
 
 async def revert_documents(request: Request) -> Response:
     """Give documents the content of one of their revisions, in one transaction."""
-    given = typed(request.json_object(), IdToChangeVector=FieldType(dict[str, str], "an object of strings"))
+    vectors = FieldType(dict[str, str], "an object of strings")
+    given = typed(request.json_object(), IdToChangeVector=vectors, ExpectedChangeVectors=vectors, KeepCurrent=SWITCH)
     if not given.get("IdToChangeVector"):
         raise InvalidArgument("'IdToChangeVector' must name a revision for at least one id")
-    await revision_upkeep.revert_documents(request.open_database().database, given["IdToChangeVector"])
+    await revision_upkeep.revert_documents(
+        request.open_database().database,
+        given["IdToChangeVector"],
+        expected=given.get("ExpectedChangeVectors"),
+        keeps_current=bool(given.get("KeepCurrent")),
+    )
     return Response(200)
 
 
