@@ -1,14 +1,15 @@
-// The frame around every page: the header, the menu of a database and the footer.
+// The frame around every page: the header and the footer.
 import { effect } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { isConnected } from "./connection";
-import { count, counted } from "./format";
+import { DatabaseChoice } from "./DatabaseChoice";
+import { counted } from "./format";
 import { isOfDatabase, PAGES, type PageEntry } from "./pages";
 import { Action } from "./parts/Action";
 import { History } from "./parts/performing";
-import { go, link, linkWithin, route } from "./route";
+import { link, route } from "./route";
 import { Search } from "./Search";
-import { type Collections, databasePath, refresh, urlOf, useAnswer } from "./server";
+import { databasePath, refresh, urlOf, useAnswer } from "./server";
 import { caller, health, isEmbedded, may, nodeTag, remember, theme } from "./session";
 
 const ALERTS_POLL_MS = 10_000;
@@ -30,48 +31,25 @@ effect(() => {
   document.querySelector<HTMLLinkElement>("link[rel=icon]")!.href = `data:image/svg+xml,${encodeURIComponent(icon)}`;
 });
 
-/** Shows the links to the pages that the user may open: those of `database`, or else those of the server. */
-function Menu({ entry, database, conflicts }: { entry?: PageEntry; database?: string; conflicts?: number }) {
-  const entries = PAGES.filter((page) => page.title && isOfDatabase(page) === Boolean(database) && may(page.needs));
+/** Shows the links to the server's pages that the user may open. */
+function Menu({ entry }: { entry?: PageEntry }) {
+  const entries = PAGES.filter((page) => page.title && !isOfDatabase(page) && may(page.needs));
   return (
-    <>
+    <nav class="tabs grow" aria-label="Server">
       {entries.map(({ page, title }) => (
-        <a href={link(page, { database })} aria-current={page === (entry?.under ?? entry?.page)}>
+        <a href={link(page, {})} aria-current={page === (entry?.under ?? entry?.page)}>
           {title}
-          {page === "databases/conflicts" && conflicts ? (
-            <>
-              {" "}
-              <span class="badge warning">{count(conflicts)}</span>
-            </>
-          ) : null}
         </a>
       ))}
-    </>
-  );
-}
-
-/** Lets the user switch to another database. From a page without a menu entry it leads to the page above it. */
-function DatabaseChoice({ entry, database, names }: { entry?: PageEntry; database: string; names: string[] }) {
-  const page = entry?.title ? entry.page : (entry?.under ?? "databases/documents");
-  return (
-    <select
-      aria-label="Database"
-      value={database}
-      onChange={(event) => go(link(page, { database: event.currentTarget.value }))}
-    >
-      {[...new Set([...names, database])].map((name) => (
-        <option key={name} value={name}>
-          {name}
-        </option>
-      ))}
-    </select>
+    </nav>
   );
 }
 
 /** Shows the header with the server's menu, the choice of database, the search box and the Refresh button. */
 export function Head({ entry, database }: { entry?: PageEntry; database: string }) {
-  // This counts how often the search box got the focus. The names of the databases are fetched again each time.
+  // This counts how often a search was begun. The names of the databases are fetched again each time.
   const [searches, setSearches] = useState(0);
+  const countSearch = () => setSearches(searches + 1);
   const call = (database || searches) && !isEmbedded.value ? { path: "databases?namesOnly=true" } : undefined;
   const names = useAnswer<{ Databases: string[] }>(call, undefined, searches).value?.Databases ?? [];
   return (
@@ -83,44 +61,13 @@ export function Head({ entry, database }: { entry?: PageEntry; database: string 
         <img src="icon.svg" alt="" width="26" height="26" />
         Pynori
       </a>
-      <nav class="tabs grow" aria-label="Server">
-        <Menu entry={entry} />
-      </nav>
-      {database && <DatabaseChoice entry={entry} database={database} names={names} />}
-      <Search database={database} databases={names} onFocus={() => setSearches(searches + 1)} />
+      <Menu entry={entry} />
+      {database && <DatabaseChoice entry={entry} database={database} names={names} onOpen={countSearch} />}
+      <Search database={database} databases={names} onFocus={countSearch} />
       <button type="button" onClick={refresh}>
         Refresh
       </button>
     </header>
-  );
-}
-
-/** Shows the menu of a database and its collections. Collections whose names begin with @ come last. */
-export function Sidebar({ entry, known }: { entry?: PageEntry; known?: Collections }) {
-  const { page, given } = route.value;
-  const isInternal = (name: string) => Number(name.startsWith("@"));
-  const collections = Object.entries(known?.Collections ?? {}).sort(
-    ([one], [other]) => isInternal(one) - isInternal(other) || one.localeCompare(other),
-  );
-  const item = (title: string, documents?: number, collection?: string) => (
-    <a
-      href={linkWithin("databases/documents", { collection })}
-      title={title}
-      aria-current={page === "databases/documents" && given.collection === collection}
-    >
-      <bdi>{title}</bdi> <span class="quiet">{documents !== undefined && count(documents)}</span>
-    </a>
-  );
-  return (
-    <nav class="sidebar" aria-label="Database">
-      <div class="pages">
-        <Menu entry={entry} database={given.database} conflicts={known?.CountOfConflicts} />
-      </div>
-      <div class="collections">
-        {item("All documents", known?.CountOfDocuments)}
-        {collections.map(([name, documents]) => item(name, documents, name))}
-      </div>
-    </nav>
   );
 }
 

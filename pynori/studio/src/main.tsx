@@ -3,12 +3,13 @@ import { effect } from "@preact/signals";
 import { render } from "preact";
 import { useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
 import { isConnected, watchConnection } from "./connection";
-import { Foot, Head, Sidebar } from "./frame";
+import { Foot, Head } from "./frame";
 import { isOfDatabase, needsInstance, PAGES, type PageEntry } from "./pages";
 import { isServed, NotServed } from "./pages/start/state";
 import { Empty, Heading, KnownCollections, lazy, Pending, Problem, Reload } from "./parts/basics";
 import { Notices } from "./parts/performing";
 import { route } from "./route";
+import { Sidebar } from "./Sidebar";
 import {
   type Answer,
   ask,
@@ -96,7 +97,7 @@ function Studio({ version }: { version?: string }) {
     <KnownCollections.Provider value={known}>
       <Head entry={entry} database={database} />
       <div class={database ? "workspace" : "workspace whole"}>
-        {database && <Sidebar entry={entry} known={known} />}
+        {database && <Sidebar entry={entry} database={database} known={known} />}
         <main ref={main} tabIndex={-1}>
           {!isConnected.value && (
             <p class="error gone" role="alert">

@@ -4,11 +4,17 @@ import { ADMINISTRATION } from "./pages/administration";
 import { Databases } from "./pages/start/Databases";
 import type { Need } from "./session";
 
+/** The groups in the menu of a database, in their order. */
+export const MENU_GROUPS = ["Data", "Indexes and tasks", "Administration"] as const;
+export type MenuGroup = (typeof MENU_GROUPS)[number];
+
 export interface PageEntry {
   /** Its address. One that begins with "databases/" belongs to a database. */
   page: string;
   /** Its entry in the menu, if it has one. */
   title?: string;
+  /** The group of that entry in the menu of a database. The default is "Data". */
+  group?: MenuGroup;
   /** The page whose menu entry is marked while this one is open. */
   under?: string;
   needs: Need;

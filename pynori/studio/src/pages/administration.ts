@@ -7,6 +7,7 @@ export const ADMINISTRATION: PageEntry[] = [
   {
     page: "databases/indexes",
     title: "Indexes",
+    group: "Indexes and tasks",
     needs: "server",
     load: async () => (await import("./indexes/Indexes")).Indexes,
   },
@@ -16,7 +17,7 @@ export const ADMINISTRATION: PageEntry[] = [
     needs: "write",
     load: async () => (await import("./indexes/IndexEditor")).IndexEditor,
   },
-  { page: "databases/tasks", title: "Tasks", needs: "server", load: tasks },
+  { page: "databases/tasks", title: "Tasks", group: "Indexes and tasks", needs: "server", load: tasks },
   { page: "databases/backups", under: "databases/tasks", needs: "server", load: tasks },
   {
     page: "databases/tasks/edit",
@@ -27,18 +28,21 @@ export const ADMINISTRATION: PageEntry[] = [
   {
     page: "databases/group",
     title: "Group",
+    group: "Administration",
     needs: "server",
     load: async () => (await import("./cluster/Group")).Group,
   },
   {
     page: "databases/activity",
     title: "Activity",
+    group: "Administration",
     needs: "admin",
     load: async () => (await import("./operations/Activity")).Activity,
   },
   {
     page: "databases/settings",
     title: "Settings",
+    group: "Administration",
     needs: "admin",
     load: async () => (await import("./operations/DatabaseSettings")).DatabaseSettings,
   },
