@@ -23,7 +23,7 @@ from pynori import limits
 from pynori.api.backend import Backend, Query
 from pynori.documents.shortening import shortened
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, RouteNotFound, with_our_errors
-from pynori.rql.parser import syntax_error
+from pynori.rql.outline import outline
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import threads
@@ -78,7 +78,7 @@ class Page(ThreadingTCPServer):
             stored = backend.read(query["id"])
             return None if stored is None else {"Results": [msgspec.Raw(stored.json)], "Includes": {}}
         if route == "/queries/check":
-            return {"Error": syntax_error(str(msgspec.json.decode(body, type=dict[str, Any]).get("Query")))}
+            return outline(str(msgspec.json.decode(body, type=dict[str, Any]).get("Query") or ""))
         if route in ("/docs", "/collections/docs", "/collections/preview"):
             start, count = int(query.get("start", 0)), int(query.get("pageSize", PAGE_SIZE_DEFAULT))
             prefix = query.get("startsWith")

@@ -313,6 +313,8 @@ _ROWS: tuple[Route, ...] = (
     audited(whole("PATCH", "/databases/{db}/queries", queries.patch_by_query, WRITE, "patch")),
     whole("POST", "/databases/{db}/queries", queries.post, READ, "query"),
     whole("POST", "/databases/{db}/queries/check", studio.check_query, READ),
+    whole("POST", "/databases/{db}/queries/preview", studio.preview_query, WRITE),
+    whole("POST", "/databases/{db}/queries/try", studio.try_patch, WRITE),
     Route("GET", "/databases/{db}/refresh/config", expiration.get, READ),
     Route("GET", "/databases/{db}/replication/active-connections", replication.connections, READ),
     Route("GET", "/databases/{db}/replication/conflicts", replication.conflicts, READ),

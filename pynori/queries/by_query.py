@@ -178,6 +178,11 @@ def patching(
 
     threads: in which many documents are patched at once. details: the work returns its entries.
     """
+    return _Patching(database, patch_script(query, parameters), threads, details)
+
+
+def patch_script(query: Query, parameters: Mapping[str, Any]) -> PatchScript:
+    """Return the script that a patch by query runs on each document. Raise InvalidQuery if the query has none."""
     if query.update is None:
         raise QuerySyntaxError("a patch by query needs an update clause: from ... update { script }")
     functions = tuple(each.script for each in query.declarations if isinstance(each, FunctionDeclaration))
@@ -189,8 +194,7 @@ def patching(
         )
     names = (alias, *(load.alias for load in query.loads)) if alias else ()
     paths = tuple(path.without(alias).text for path in starts)
-    script = PatchScript(query.update.text, encode(parameters), functions, names, paths)
-    return _Patching(database, script, threads, details)
+    return PatchScript(query.update.text, encode(parameters), functions, names, paths)
 
 
 class _Patching:

@@ -57,6 +57,12 @@ def parse(text: str) -> Query:
 
 def parse_text(text: str) -> Query:
     """The tree of a query, parsed anew."""
+    require_readable(text)
+    return Parser(text).query()
+
+
+def require_readable(text: str) -> None:
+    """Raise InvalidQuery for a text that is too long, or is not valid Unicode."""
     try:
         size_bytes = len(text) if text.isascii() else len(text.encode())
     except UnicodeEncodeError as error:
@@ -65,16 +71,6 @@ def parse_text(text: str) -> Query:
         raise InvalidQuery(
             f"a query must have at most {RQL_SIZE_BYTES_MAX} bytes (RQL_SIZE_BYTES_MAX), got {size_bytes}"
         )
-    return Parser(text).query()
-
-
-def syntax_error(text: str) -> str | None:
-    """The message with which `parse` refuses a text, or None."""
-    try:
-        parse_text(text)
-    except InvalidQuery as error:
-        return error.message
-    return None
 
 
 _cached = functools.lru_cache(maxsize=RQL_CACHED_QUERIES)(parse_text)
@@ -83,11 +79,12 @@ _cached = functools.lru_cache(maxsize=RQL_CACHED_QUERIES)(parse_text)
 class Parser(ExpressionParser):
     """Reads one query."""
 
-    __slots__ = ("clauses",)
+    __slots__ = ("clause_starts", "clauses")
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
         self.clauses: dict[str, Any] = {}
+        self.clause_starts: dict[str, int] = {}  # the position of each clause's keyword
 
     # ------------------------------------------------------------ the query
 
@@ -105,6 +102,7 @@ class Parser(ExpressionParser):
             if keyword in self.clauses:
                 raise self.failed(f"no second '{keyword}'")
             self.clauses[keyword] = None
+            self.clause_starts[keyword] = self.position()
             rule(self)
         found = self.clauses
         self._check_clauses()

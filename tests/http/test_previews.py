@@ -64,7 +64,7 @@ def test_pages_queries_and_the_sample(run, open_api, tmp_path: Path) -> None:
 
             checked = await api.json("POST", f"{DB}/queries/check", {"Query": "from Notes\nwher N = 1"})
             assert checked["Error"].startswith("line 2, column")
-            assert await api.json("POST", f"{DB}/queries/check", {"Query": "from Notes where N = 1"}) == {"Error": None}
+            assert (await api.json("POST", f"{DB}/queries/check", {"Query": "from Notes where N = 1"}))["Error"] is None
             assert (await api.json("GET", f"{DB}/indexes"))["Results"] == []
 
             async def last_backup() -> Any:

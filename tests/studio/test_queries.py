@@ -56,7 +56,7 @@ def test_querying(page: Page, scenario: Scenario, shop: str) -> None:
     press(page, "Count")
     expect(page.locator("td[title]")).to_have_text([*cells[2:], *cells[:2]])
     with page.expect_download() as download:
-        click(page, "Export CSV")
+        press(page, "Export CSV")
     assert f'"{cells[0]}",{cells[1]}' in download.value.path().read_text()
     click(page, "Chart")
     expect(page.get_by_role("region", name="Count by C")).to_have_text("".join(cells))
@@ -79,7 +79,7 @@ def test_querying(page: Page, scenario: Scenario, shop: str) -> None:
     run_query(page, "from Products where id() = 'products/1-A' include Category")
     click(page, "Includes")
     with page.expect_download() as download:
-        click(page, "Export JSON")
+        press(page, "Export JSON")
     assert "products/1-A" in download.value.path().read_text()
     expect(page.get_by_role("region", name="JSON")).to_contain_text('"@collection": "Categories"')
 
@@ -133,7 +133,7 @@ def test_patching(page: Page, scenario: Scenario, db: str) -> None:
     put_notes(scenario, db, [(f"notes/{number}", {}) for number in range(300)])
     page.route(re.compile("staleTimeout"), lambda route: route.continue_(url=f"{route.request.url}&maxOpsPerSec=1"))
     run_query(page, "from Notes")
-    click(page, "Write a patch")
+    press(page, "Write a patch")
     press(page, "Patch these")
     confirm(page, "Patch")
     expect(page.get_by_role("progressbar")).to_have_attribute("max", "300")

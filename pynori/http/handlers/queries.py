@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
+from collections import deque
 from collections.abc import Callable, Coroutine, Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -399,19 +400,32 @@ def start_by_query(request: Request, query: QueryRequest, work: by_query.Work, k
 
 
 async def stream(request: Request, query: QueryRequest) -> Answer:
-    """Run a query, and stream its results in the format that the URL asks for."""
+    """Run a query, and stream its results in the format that the URL asks for.
+
+    With `checkFirst`, a query that may fail at any result runs once before. Its error is then the response, instead of
+    the end of a response with status 200.
+    """
     form = request.text("format", "json").lower()
     if form not in ("json", "jsonl", "csv"):
         raise InvalidArgument(f"the query parameter 'format' must be json, jsonl or csv, got '{form[:40]}'")
     if form == "csv":
         return await stream_table(request, replace(query, streams=True, time_series_names=True))
     planned = await plan_request(request, replace(query, streams=True))
+    may_fail_late = planned.plan.query.select is not None or planned.plan.query.filter is not None
+
+    def first_run() -> None:
+        with closing(planned.begin()) as first:
+            deque(first.lines(), maxlen=0)
+
+    if may_fail_late and request.flag("checkfirst"):
+        await request.server.query_threads.run(first_run, planned.job)
+        may_fail_late = False  # if it fails after all, the connection is cut
 
     def write(execution: Execution) -> Iterator[bytes]:
         pieces = execution.lines() if form == "jsonl" else execution.object_pieces()
         if form == "jsonl" and request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici")):
             return with_failure_for_node(pieces, request.url)
-        if execution.query.select or execution.query.filter:  # the scans of Pynori 0.1.0 overlook an error at the end
+        if may_fail_late:  # the scans of Pynori 0.1.0 overlook an error at the end
             return with_error_at_end(pieces, b'{"Error":%b}\n' if form == "jsonl" else b'],"Error":%b}', request.url)
         return pieces
 

@@ -1,15 +1,26 @@
-"""The built files of the Studio, and the syntax check for its query editor."""
+"""The built files of the Studio, and what its query page asks about a query before it changes anything."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import closing
+from dataclasses import replace
 
+from pynori.documents.patch import PatchCommand, PatchResult
+from pynori.errors import InvalidQuery
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, etag_field, field, json_response
+from pynori.http.handlers.patches import patch_answer
+from pynori.http.handlers.queries import plan_request
+from pynori.limits import BY_QUERY_BATCH
+from pynori.queries import by_query
+from pynori.queries.request import QueryRequest, from_body
+from pynori.queries.service import parsed
 from pynori.runtime.studio_files import PAGE_FIELDS, START, page_files
 from pynori.server.base.bodies import TEXT, typed
 
 RULES = b"".join(field(name, value) for name, value in PAGE_FIELDS.items())
+PREVIEWED_IDS_MAX = 100
 
 
 def start(request: Request) -> Response:
@@ -32,8 +43,45 @@ def get(request: Request) -> Response:
 
 
 async def check_query(request: Request) -> Response:
-    """Return the syntax error of the `Query` in the body, or null. The query is not run."""
-    from pynori.rql.parser import syntax_error
+    """Return the syntax error of the `Query` in the body, or null, and describe the query. It is not run."""
+    from pynori.rql.outline import outline
 
     text = typed(request.json_object(), Query=TEXT).get("Query") or ""
-    return json_response({"Error": await asyncio.to_thread(syntax_error, text)})
+    return json_response(await asyncio.to_thread(outline, text))
+
+
+def query_or_patch_in_body(request: Request) -> QueryRequest:
+    return replace(from_body(request.json_object(), request.body), patches=True)
+
+
+async def preview_query(request: Request) -> Response:
+    """Count the documents that a patch or a deletion by this query would touch, and return the first 100 ids."""
+    planned = await plan_request(request, query_or_patch_in_body(request))
+    if planned.finds_groups:
+        raise InvalidQuery(
+            "the results of this query are not documents, so they cannot be patched or deleted. "
+            "They come from a group by, a map-reduce index, or an index over counters or time series."
+        )
+    threads = request.server.query_threads
+    first_ids: list[str] = []
+    total = 0
+    with closing(await threads.run(planned.begin, planned.job)) as execution:
+        async for ids in by_query.batches_of(execution, BY_QUERY_BATCH, threads, planned.job):
+            first_ids += ids[: PREVIEWED_IDS_MAX - len(first_ids)]
+            total += len(ids)
+            await asyncio.sleep(0)  # the batches are read ahead, and must not hold up other requests
+    return json_response({"Total": total, "Ids": first_ids, "IsStale": execution.facts.is_stale})
+
+
+async def try_patch(request: Request) -> Response:
+    """Run the `update` of a patch by query on the document `id`, and return what it would do. Nothing is stored."""
+
+    def test_command() -> PatchCommand:
+        query = query_or_patch_in_body(request)
+        script = by_query.patch_script(parsed(query), query.exact_parameters)
+        return PatchCommand(request.required("id"), script, is_test=True)
+
+    command = await asyncio.to_thread(test_command)
+    (result,) = await request.open_database().database.prepare([command])
+    assert isinstance(result, PatchResult)
+    return await asyncio.to_thread(patch_answer, result, True)

@@ -14,7 +14,7 @@ import { perform } from "../../parts/performing";
 import { leave, linkWith, route } from "../../route";
 import { type Answer, ask, type Call, type Database, databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
-import { locateError } from "../query/rql";
+import { locateError } from "../query/locateError";
 import { versionsCall, versionsOf } from "./versions";
 
 const FIRST_SCRIPT =

@@ -5,12 +5,11 @@ import { Dialog } from "../../parts/Dialog";
 import { List } from "../../parts/List";
 import { linkWithin } from "../../route";
 import { recall, remember } from "../../session";
+import { isSameText, type QueryText } from "./tabs";
 
 const HISTORY_MAX = 50;
 
-interface PastQuery {
-  query: string;
-  parameters: string;
+interface PastQuery extends QueryText {
   time: string;
   isKept?: boolean;
 }
@@ -22,7 +21,7 @@ export const historyOf = (database: string) =>
 /** Remembers a query as the newest one. Of the queries without a star, only the last HISTORY_MAX are kept. */
 export function addToHistory(database: string, query: string, parameters: string): void {
   const all = historyOf(database);
-  const same = all.find((past) => past.query === query && past.parameters === parameters);
+  const same = all.find((past) => isSameText(past, { query, parameters }));
   const next = [{ ...same, query, parameters, time: new Date().toISOString() }, ...all.filter((past) => past !== same)];
   remember(`queries/${database}`, [
     ...next.filter((past) => past.isKept),
@@ -33,23 +32,22 @@ export function addToHistory(database: string, query: string, parameters: string
 export const PastQueryLink = ({ past: { query, parameters }, onClick }: { past: PastQuery; onClick?: () => void }) => (
   <a href={linkWithin("databases/query", { query, parameters })} onClick={onClick}>
     <code>{query}</code>
+    {parameters.trim() && <code class="quiet"> {parameters}</code>}
   </a>
 );
 
 export function History({ database }: { database: string }) {
   const [rows, setRows] = useState<PastQuery[]>();
   const close = () => setRows(undefined);
-  const store = (next: PastQuery[]) => {
-    remember(`queries/${database}`, next);
-    setRows(next);
-  };
+  // The stored list is read again for each change, because another window may have added to it.
+  function change(apply: (all: PastQuery[]) => PastQuery[]) {
+    remember(`queries/${database}`, apply(historyOf(database)));
+    setRows(apply(rows!));
+  }
+  const toggle = (past: PastQuery) =>
+    change((all) => all.map((row) => (isSameText(row, past) ? { ...row, isKept: !past.isKept } : row)));
   const star = (past: PastQuery) => (
-    <button
-      type="button"
-      aria-label="Keep"
-      aria-pressed={Boolean(past.isKept)}
-      onClick={() => store(rows!.with(rows!.indexOf(past), { ...past, isKept: !past.isKept }))}
-    >
+    <button type="button" aria-label="Keep" aria-pressed={Boolean(past.isKept)} onClick={() => toggle(past)}>
       {past.isKept ? "★" : "☆"}
     </button>
   );
@@ -73,7 +71,7 @@ export function History({ database }: { database: string }) {
           </List>
           {rows.some((row) => !row.isKept) && (
             <div>
-              <button type="button" onClick={() => store(rows.filter((row) => row.isKept))}>
+              <button type="button" onClick={() => change((all) => all.filter((row) => row.isKept))}>
                 Clear those without a star
               </button>
             </div>

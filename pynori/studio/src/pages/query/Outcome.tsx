@@ -1,66 +1,38 @@
-// The results of a query in their views, its plan, and the ways to export or delete what it finds.
-import { useContext, useMemo, useState } from "preact/hooks";
+// The results of a query in their views, its plan, and the buttons that export or change what it finds.
+import { useContext, useMemo } from "preact/hooks";
 import { count, counted } from "../../format";
-import { type Json, type JsonObject, metadata, stringify } from "../../json";
-import { Action } from "../../parts/Action";
-import { chosenTab, Empty, KnownCollections, lazy, Pending, Tabs } from "../../parts/basics";
-import { Diff } from "../../parts/Diff";
+import { metadata, stringify } from "../../json";
+import { chosenTab, Empty, KnownCollections, lazy, Pending, Problem, Tabs } from "../../parts/basics";
+import { Download } from "../../parts/Download";
 import { JsonView } from "../../parts/JsonView";
-import { Operation, type Started } from "../../parts/Operation";
+import type { Started } from "../../parts/Operation";
 import { Table } from "../../parts/Table";
-import { go, linkWith, linkWithin, PAGE_SIZES, paging } from "../../route";
-import { type Call, databasePath, urlOf, useAnswer } from "../../server";
+import { go, linkWith, PAGE_SIZES, paging } from "../../route";
+import { type Answer, databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { editable } from "../documents/stored";
+import { ChangeButton, Trial } from "./Changes";
+import { findsDocuments, hasStopped, IndexLink, StoppedIndex, useIndex } from "./IndexState";
 import { Bars, flattened, ResultChart } from "./pictures";
-import { isNarrowed, isReshaped, patchOf, sourceOf, withoutIncludes, withTimings, withUpdate } from "./rql";
-
-const EXTRAS = ["Includes", "Highlightings", "Explanations"] as const;
-/** How long a patch or deletion waits for a stale index. */
-const STALE_WAIT = "00:00:15";
+import {
+  type Asked,
+  bodyOf,
+  EXTRAS,
+  exportCall,
+  type Found,
+  isNarrowed,
+  isPatch,
+  isReshaped,
+  type Preview,
+  pageCall,
+  previewCall,
+  skippedOf,
+} from "./requests";
 
 const ResultMap = lazy(async () => (await import("./map")).ResultMap);
-
-/** A query as the user has submitted it. */
-export interface Asked {
-  database: string;
-  query: string;
-  /** The parameters as the JSON text that was typed, so that their numbers keep all digits. */
-  parameters: string;
-}
-
-/** The server's response to a query. */
-export interface Found extends Record<(typeof EXTRAS)[number], Json> {
-  Results: JsonObject[];
-  TotalResults: number;
-  IndexName: string;
-  IsStale: boolean;
-  DurationInMs: Json;
-}
 
 interface Span {
   DurationInMs: number;
   Timings: Record<string, Span> | null;
-}
-
-/** Writes the JSON body of a query request. `rest` has further members, each after a comma. */
-const bodyOf = ({ query, parameters }: Asked, rest = "") =>
-  `{"Query": ${JSON.stringify(query)}, "QueryParameters": ${parameters}${rest}}`;
-
-/**
- * Returns how many results the server is asked to skip. `Start` would not count from a query's own `limit`, so such a
- * query skips none: it fetches everything up to the end of the page, and the browser drops the rest.
- */
-const skippedOf = (query: string) => (isNarrowed(query) ? 0 : paging().start);
-
-/** Builds the request for the current page of results. For a patch, it only finds the documents to be patched. */
-export function callOf(asked: Asked): Call {
-  const { start, size } = paging();
-  const skipped = skippedOf(asked.query);
-  // One result more than the page holds tells whether there is a next page.
-  const page = `${skipped ? `, "Start": ${skipped}` : ""}, "PageSize": ${start - skipped + size + 1}`;
-  const body = bodyOf({ ...asked, query: patchOf(asked.query)?.finder ?? asked.query }, page);
-  return { path: databasePath(asked.database, "queries"), body, as: "exact" };
 }
 
 /** Shows which index the query uses and why, and runs the query again to show the time of each stage. */
@@ -70,7 +42,7 @@ function Plan({ asked }: { asked: Asked }) {
     may("server") ? { path, body: bodyOf(asked) } : undefined,
   );
   const timed = useAnswer<{ Timings?: Span }>({
-    ...callOf({ ...asked, query: withTimings(asked.query) }),
+    ...pageCall(asked, asked.outline.Texts.WithTimings!),
     as: undefined,
   });
   const bars = (name: string, span: Span, prefix = ""): Parameters<typeof Bars>[0]["bars"] => [
@@ -98,66 +70,29 @@ function Plan({ asked }: { asked: Asked }) {
 /** What the index holds for the results. */
 function Entries({ asked }: { asked: Asked }) {
   const answer = useAnswer<Found>({
-    ...callOf(asked),
+    ...pageCall(asked),
     path: databasePath(asked.database, "queries", { debug: "entries" }),
   });
   return answer.value ? (
-    <Table rows={answer.value.Results.slice(paging().start - skippedOf(asked.query)).slice(0, paging().size)} />
+    <Table rows={answer.value.Results.slice(paging().start - skippedOf(asked)).slice(0, paging().size)} />
   ) : (
     <Pending answer={answer} />
   );
 }
 
 /** Says that nothing matches, with the likely reason. */
-function NoMatch({ query }: { query: string }) {
-  const { name = "", isIndex } = sourceOf(query);
+function NoMatch({ asked, isStale }: { asked: Asked; isStale: boolean }) {
+  const { Name, IsIndex } = asked.outline.Source;
   const known = useContext(KnownCollections);
-  const isMissing =
-    known &&
-    !isIndex &&
-    name !== "@all_docs" &&
-    !Object.keys(known.Collections).some((collection) => collection.toLowerCase() === name.toLowerCase());
+  const names = ["@all_docs", ...Object.keys(known?.Collections ?? {})];
+  const isMissing = known && !IsIndex && !names.some((name) => name.toLowerCase() === Name.toLowerCase());
+  let reason = "Check the field names: they are case-sensitive.";
+  if (isMissing) reason = `There is no collection ${Name}.`;
+  else if (isStale) reason = "The index is not up to date, so matching documents may exist.";
   return (
     <Empty title="Nothing matches">
-      <p>{isMissing ? `There is no collection ${name}.` : "Check the field names: they are case-sensitive."}</p>
+      <p>{reason}</p>
     </Empty>
-  );
-}
-
-/** What a patch would do to one of its documents. Nothing is stored. */
-function Trial({ asked, script, ids }: { asked: Asked; script: string; ids: string[] }) {
-  const [chosen, setChosen] = useState(ids[0]);
-  const id = ids.includes(chosen) ? chosen : ids[0];
-  const body = `{"Patch": {"Script": ${JSON.stringify(script)}, "Values": ${asked.parameters}}}`;
-  const answer = useAnswer<{
-    OriginalDocument: Json;
-    ModifiedDocument: Json;
-    Debug?: { Info: string[]; Actions: { PutDocument: { Id: string }[]; DeleteDocument: string[] } };
-  }>({ method: "PATCH", path: databasePath(asked.database, "docs", { id, test: true }), body, as: "exact" });
-  const { OriginalDocument, ModifiedDocument, Debug } = answer.value ?? {};
-  const text = (document?: Json) => (document ? editable(stringify(document)) : "");
-  const lines = [
-    ...(Debug?.Info ?? []),
-    ...(Debug?.Actions.PutDocument.map((stored) => `It would store ${stored.Id}.`) ?? []),
-    ...(Debug?.Actions.DeleteDocument.map((deletedId) => `It would delete ${deletedId}.`) ?? []),
-  ];
-  return (
-    <>
-      <label class="bar">
-        Tried on{" "}
-        <select value={id} onChange={(event) => setChosen(event.currentTarget.value)}>
-          {ids.map((optionId) => (
-            <option value={optionId}>{optionId}</option>
-          ))}
-        </select>
-      </label>
-      {lines.length > 0 && <pre class="note">{lines.join("\n")}</pre>}
-      {answer.value ? (
-        <Diff before={text(OriginalDocument)} after={text(ModifiedDocument)} />
-      ) : (
-        <Pending answer={answer} />
-      )}
-    </>
   );
 }
 
@@ -191,141 +126,117 @@ function Paging({ shown, hasMore }: { shown: number; hasMore: boolean }) {
   );
 }
 
-/**
- * Shows the button that runs a patch, or deletes what a query finds. `hit` says how many documents that affects, as in
- * "at most 5 documents".
- */
-function Changes({
-  asked,
-  hit,
-  onStarted,
-}: {
+/** Says how many results there are, as far as one page of them tells. */
+function resultCount(asked: Asked, found: Found): string {
+  const { start, size } = paging();
+  const skipped = skippedOf(asked);
+  const hasMore = found.Results.length > start - skipped + size;
+  if (hasMore && isNarrowed(asked)) return `More than ${counted(start + size, "result")}`;
+  // If the response has all results from the first one on, they are counted. Otherwise the server's total is used.
+  if (!hasMore && !skipped) return counted(found.Results.length, "result");
+  const seen = found.Results.length && skipped + found.Results.length;
+  return counted(Math.max(found.TotalResults, seen), "result");
+}
+
+function patchCount({ value, error }: Answer<Preview>): string {
+  if (value) return `It would patch ${value.IsStale ? "so far " : ""}${counted(value.Total, "document")}`;
+  return error ? "It cannot patch these results" : "Counting the documents";
+}
+
+interface Props {
   asked: Asked;
-  hit: string;
-  onStarted: (started: Started & { label: string }) => void;
-}) {
-  const isPatch = Boolean(patchOf(asked.query));
-  const verb = isPatch ? "Patch" : "Delete";
-  const path = databasePath(asked.database, "queries", { staleTimeout: STALE_WAIT });
-  return (
-    <Action<Started>
-      label={`${verb} these`}
-      kind={isPatch ? "primary" : "danger"}
-      needs="write"
-      submit={verb}
-      done=""
-      title={`${verb} ${hit.startsWith("so far") ? `all that match, ${hit},` : hit} of ${sourceOf(asked.query).name}?`}
-      call={
-        isPatch
-          ? { method: "PATCH", path, body: `{"Query": ${bodyOf(asked)}}` }
-          : { method: "DELETE", path, body: bodyOf(asked) }
-      }
-      onDone={(started) => onStarted({ ...started, label: isPatch ? "The patch" : "The deletion" })}
-    >
-      <pre class="note">{asked.query}</pre>
-      <p>The query runs again, on the documents as they are then. Only revisions or a backup can undo this.</p>
-    </Action>
-  );
+  found: Found;
+  /** The editor has another query or other parameters than `asked`. */
+  isOutdated: boolean;
+  onStarted: (started: Started) => void;
 }
 
 /** Shows a page of results in the chosen view, with a summary and the buttons to export, patch or delete them. */
-export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
-  const [started, setStarted] = useState<Started & { label: string }>();
-  const { database, query, parameters } = asked;
+export function Outcome({ asked, found, isOutdated, onStarted }: Props) {
+  const { database, outline } = asked;
   const { start, size } = paging();
-  const patch = patchOf(query);
   // This is the position in the response at which the page begins.
-  const first = start - skippedOf(query);
+  const first = start - skippedOf(asked);
   const rows = useMemo(() => found.Results.slice(first, first + size), [found, first, size]);
   const flat = useMemo(() => flattened(rows), [rows]);
   const hasMore = found.Results.length > first + size;
-  // If the response has all results from the first one on, they are counted. Otherwise the server's total is used.
-  const total = hasMore || first < start ? Math.max(found.TotalResults, start + rows.length) : found.Results.length;
-  // An index that is catching up has not seen all documents, and a patch waits for it.
-  const hit = `${hasMore && isNarrowed(query) ? "at most " : found.IsStale ? "so far " : ""}${counted(total, "document")}`;
-  const isOfIndex = !/^(collection\/|AllDocs$)/.test(found.IndexName) && may("server");
-  const areDocuments = !isReshaped(query) && rows.length > 0 && rows.every((row) => metadata(row, "@id"));
+  const isOfIndex = (outline.Source.IsIndex || !/^(collection\/|AllDocs$)/.test(found.IndexName)) && may("server");
+  const index = useIndex(database, isOfIndex ? found.IndexName : undefined, found);
+  // An index that is behind and has stopped never catches up, and the server refuses to change documents through it.
+  const isStuck = found.IsStale && hasStopped(index);
+  const canPatch = isPatch(asked) && may("write");
+  const preview = useAnswer<Preview>(canPatch ? previewCall(asked) : undefined, undefined, found);
+  const areDocuments = !isReshaped(asked) && rows.length > 0 && (!isOfIndex || Boolean(index && findsDocuments(index)));
+  const canDelete = !isPatch(asked) && areDocuments && may("write");
+  const canTry = canPatch && !preview.error && !isReshaped(asked) && rows.length > 0;
   const extras = EXTRAS.filter((name) => Object.keys(found[name] ?? {}).length);
-  const views = patch
-    ? [...(may("write") && rows.length ? ["Trial"] : []), "Table", "JSON"]
-    : [
-        "Table",
-        "JSON",
-        "Chart",
-        "Map",
-        "Plan",
-        ...(isOfIndex && !isReshaped(query) ? ["Index entries"] : []),
-        ...extras,
-      ];
+  const entries = isOfIndex && !isReshaped(asked) ? ["Index entries"] : [];
+  const patchViews = [...(canTry ? ["Trial"] : []), "Table", "JSON"];
+  const views = isPatch(asked) ? patchViews : ["Table", "JSON", "Chart", "Map", "Plan", ...entries, ...extras];
   const view = chosenTab(views);
-  const exported = (format: string) =>
-    urlOf(databasePath(database, "streams/queries", { query: withoutIncludes(query), parameters, format }));
-  const index = <code>{found.IndexName}</code>;
+
+  function content() {
+    if (view === "Plan") return <Plan asked={asked} />;
+    if (!rows.length) return <NoMatch asked={asked} isStale={found.IsStale} />;
+    if (view === "Index entries") return <Entries asked={asked} />;
+    if (view === "Trial")
+      return <Trial asked={asked} ids={rows.slice(0, PAGE_SIZES[0]).map((row) => metadata(row, "@id"))} />;
+    if (view === "Table") return <Table rows={flat} isSortable={!start && !hasMore} />;
+    if (view === "Chart") return <ResultChart results={rows} />;
+    if (view === "Map") return <ResultMap results={rows} />;
+    return <JsonView key={view} value={view === "JSON" ? rows : found[view as (typeof EXTRAS)[number]]} />;
+  }
+
   return (
     <>
+      {isOutdated && (
+        <p class="note warning" aria-live="polite">
+          These results are out of date: the query or its parameters have changed. Run it again to export or change what
+          it finds.
+        </p>
+      )}
       <div class="bar">
         <p class="quiet grow" role="status">
-          <strong>
-            {patch
-              ? `It would patch ${hit}`
-              : hasMore && isNarrowed(query)
-                ? `${count(total)} found`
-                : counted(total, "result")}
-          </strong>
-          {`${patch ? ", found" : ""} in ${stringify(found.DurationInMs)} ms from `}
-          {!isOfIndex ? index : <a href={linkWithin("databases/indexes", { name: found.IndexName })}>{index}</a>}{" "}
-          {found.IsStale && (
+          <strong>{canPatch ? patchCount(preview) : resultCount(asked, found)}</strong>
+          {`${canPatch ? ", found" : ""} in ${stringify(found.DurationInMs)} ms from `}
+          {isOfIndex ? <IndexLink name={found.IndexName} /> : <code>{found.IndexName}</code>}{" "}
+          {found.IsStale && !isStuck && (index || !isOfIndex) && (
             <span class="badge warning">The index is still catching up, so results may be missing</span>
           )}
         </p>
-        {!patch && total > 0 && may("server") && (
+        {!isPatch(asked) && rows.length > 0 && may("server") && (
           <>
-            <a class="button" href={exported("csv")} download="results.csv">
-              Export CSV
-            </a>
-            <a class="button" href={exported("jsonl")} download="results.jsonl">
-              Export JSON
-            </a>
+            <Download label="Export CSV" name="results.csv" call={exportCall(asked, "csv")} disabled={isOutdated} />
+            <Download
+              label="Export JSON"
+              name="results.jsonl"
+              call={exportCall(asked, "jsonl")}
+              disabled={isOutdated}
+            />
           </>
         )}
-        {!patch && areDocuments && may("write") && (
-          <a class="button" href={linkWith({ query: withUpdate(query), view: "", start: "" })}>
+        {canDelete && (
+          <button
+            type="button"
+            disabled={isOutdated}
+            onClick={() => go(linkWith({ query: outline.Texts.WithUpdate!, view: "", start: "" }))}
+          >
             Write a patch
-          </a>
+          </button>
         )}
-        {(patch ? total > 0 : areDocuments) && <Changes asked={asked} hit={hit} onStarted={setStarted} />}
+        {(canDelete || Boolean(preview.value?.Total)) && (
+          <ChangeButton asked={asked} disabled={isOutdated || isStuck} onStarted={onStarted} />
+        )}
       </div>
-      {started && (
-        <Operation<{ Total: number }> id={started.OperationId} database={database} label={started.label}>
-          {({ Total }) => `${started.label} is complete: ${counted(Total, "document")}.`}
-        </Operation>
-      )}
+      {index && hasStopped(index) && found.IsStale && <StoppedIndex database={database} index={index} />}
+      {isPatch(asked) && !canPatch && <p class="note">These are the documents of the patch. You may only read them.</p>}
+      <Problem error={preview.error} />
       <div class="bar">
         <Tabs names={views} keepsPage />
         <span class="grow" />
         {(start > 0 || hasMore || size > PAGE_SIZES[0]) && <Paging shown={rows.length} hasMore={hasMore} />}
       </div>
-      {view === "Plan" ? (
-        <Plan asked={asked} />
-      ) : !rows.length ? (
-        <NoMatch query={query} />
-      ) : view === "Index entries" ? (
-        <Entries asked={asked} />
-      ) : view === "Trial" ? (
-        <Trial
-          asked={asked}
-          script={patch!.script}
-          ids={rows.slice(0, PAGE_SIZES[0]).map((row) => metadata(row, "@id"))}
-        />
-      ) : view === "Table" ? (
-        <Table rows={flat} isSortable={!start && !hasMore} />
-      ) : view === "Chart" ? (
-        <ResultChart results={rows} />
-      ) : view === "Map" ? (
-        <ResultMap results={rows} />
-      ) : (
-        <JsonView key={view} value={view === "JSON" ? rows : found[view as (typeof EXTRAS)[number]]} />
-      )}
+      {content()}
     </>
   );
 }

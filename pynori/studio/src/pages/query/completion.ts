@@ -5,7 +5,7 @@ import { escaped, fieldName, quoted } from "../../format";
 import type { JsonObject } from "../../json";
 import { ask, databasePath } from "../../server";
 import { listing } from "../documents/pagesOf";
-import { sourceOf } from "./rql";
+import { type Checked, checkCall } from "./requests";
 
 const FUNCTIONS =
   `array average avg boost cmpxchg count counter counterRaw counters custom embedding.f32 embedding.f32_i1
@@ -20,6 +20,8 @@ const KEYWORDS =
   );
 const SAMPLE_SIZE = 50;
 const PLAIN_NAME = /^[\p{L}_@][\p{L}\w]*$/u;
+/** While the typed word matches this, the list is only filtered, and the server is not asked again. */
+const WITHIN_WORD = /^[\p{L}_][\p{L}\w]*$/u;
 
 const WORDS: Completion[] = [
   ...KEYWORDS.map((label) => ({ label })),
@@ -70,14 +72,15 @@ export function completion(database: string, collections: string[]): CompletionS
     // Offer nothing within a string, a parameter or a number. An odd number of quotes means an open string.
     const isInString = (before.replace(/\\./g, "").match(/'/g)?.length ?? 0) % 2;
     if (isInString || before.endsWith("$") || /^\d/.test(word.text) || (!word.text && !context.explicit)) return null;
-    const { name, isIndex, alias } = sourceOf(context.state.doc.toString());
+    const { value: checked } = await ask<Checked>(checkCall(database, context.state.doc.toString()));
+    const { Name: name, IsIndex: isIndex, Alias: alias } = checked?.Source ?? {};
     const key = `${isIndex} ${name}`;
     if (name && !known.has(key)) known.set(key, fields(name, isIndex));
     const options = (await known.get(key)) ?? [];
     // After "alias." or "this.", offer only fields.
     const owner = [alias, "this"].find((prefix) => prefix && word.text.startsWith(`${prefix}.`));
     return owner
-      ? { from: word.from + owner.length + 1, options }
-      : { from: word.from, options: [...options, ...WORDS] };
+      ? { from: word.from + owner.length + 1, options, validFor: WITHIN_WORD }
+      : { from: word.from, options: [...options, ...WORDS], validFor: WITHIN_WORD };
   };
 }

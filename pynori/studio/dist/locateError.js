@@ -1,0 +1,3 @@
+function e(e,t){let[,n,r]=/line (\d+), column (\d+)/.exec(t??``)??[],i=t?.split(`
+`)[0]??``;if(n){let t=e.split(`
+`),a=[...t[Number(n)-1]??``].slice(0,Number(r)-1).join(``),o=t.slice(0,Number(n)-1).reduce((e,t)=>e+t.length+1,a.length);return{from:o,to:o+(/^[\p{L}\w]+/u.exec(e.slice(o))?.[0].length??1),message:i}}for(let[,t]of i.matchAll(/'([^'\n]+)'/g)){let n=e.search(RegExp(`(?<!\\w)${t.replace(/\W/g,`\\$&`)}(?!\\w)`));if(n>=0)return{from:n,to:n+t.length,message:i}}}export{e as t};

@@ -1,0 +1,143 @@
+// Patches or deletes what a query finds, after showing what the server would do.
+import { useState } from "preact/hooks";
+import { count, counted } from "../../format";
+import { type Json, stringify } from "../../json";
+import { Pending } from "../../parts/basics";
+import { Dialog } from "../../parts/Dialog";
+import { Diff } from "../../parts/Diff";
+import { Form } from "../../parts/Form";
+import type { Started } from "../../parts/Operation";
+import { type Call, databasePath, useAnswer } from "../../server";
+import { editable } from "../documents/stored";
+import { type Asked, bodyOf, isPatch, type Preview, previewCall, STALE_WAIT } from "./requests";
+
+const IDS_SHOWN_MAX = 10;
+
+interface Tried {
+  OriginalDocument: Json;
+  ModifiedDocument: Json;
+  Debug?: { Info: string[]; Actions: { PutDocument: { Id: string }[]; DeleteDocument: string[] } };
+}
+
+/** Shows what a patch would do to one of its documents. The server runs the real patch, and stores nothing. */
+export function Trial({ asked, ids }: { asked: Asked; ids: string[] }) {
+  const [chosen, setChosen] = useState(ids[0]);
+  const id = ids.includes(chosen) ? chosen : ids[0];
+  const path = databasePath(asked.database, "queries/try", { id });
+  const answer = useAnswer<Tried>({ path, body: bodyOf(asked), as: "exact" });
+  const { OriginalDocument, ModifiedDocument, Debug } = answer.value ?? {};
+  const text = (document?: Json) => (document ? editable(stringify(document)) : "");
+  const lines = [
+    ...(Debug?.Info ?? []),
+    ...(Debug?.Actions.PutDocument.map((stored) => `It would store ${stored.Id}.`) ?? []),
+    ...(Debug?.Actions.DeleteDocument.map((deletedId) => `It would delete ${deletedId}.`) ?? []),
+  ];
+  return (
+    <>
+      <label class="bar">
+        Tried on{" "}
+        <select value={id} onChange={(event) => setChosen(event.currentTarget.value)}>
+          {ids.map((optionId) => (
+            <option value={optionId}>{optionId}</option>
+          ))}
+        </select>
+      </label>
+      {lines.length > 0 && <pre class="note">{lines.join("\n")}</pre>}
+      {answer.value ? (
+        <Diff before={text(OriginalDocument)} after={text(ModifiedDocument)} />
+      ) : (
+        <Pending answer={answer.status === 404 ? { error: `The document ${id} no longer exists.` } : answer} />
+      )}
+    </>
+  );
+}
+
+const verbOf = (asked: Asked) => (isPatch(asked) ? "Patch" : "Delete");
+
+function changeCall(asked: Asked): Call {
+  const path = databasePath(asked.database, "queries", { staleTimeout: STALE_WAIT });
+  if (isPatch(asked)) return { method: "PATCH", path, body: `{"Query": ${bodyOf(asked)}}` };
+  return { method: "DELETE", path, body: bodyOf(asked) };
+}
+
+/** Lists the query, its parameters and the first documents that it would touch. */
+function Subject({ asked, preview: { Ids, Total } }: { asked: Asked; preview: Preview }) {
+  const others = Total > IDS_SHOWN_MAX ? ` and ${count(Total - IDS_SHOWN_MAX)} more` : "";
+  return (
+    <dl class="query-change">
+      <dt>Query</dt>
+      <dd>
+        <pre class="note">{asked.query}</pre>
+      </dd>
+      {asked.parameters !== "{}" && (
+        <>
+          <dt>Parameters</dt>
+          <dd>
+            <pre class="note">{asked.parameters}</pre>
+          </dd>
+        </>
+      )}
+      <dt>Documents</dt>
+      <dd>{Total ? Ids.slice(0, IDS_SHOWN_MAX).join(", ") + others : "None"}</dd>
+    </dl>
+  );
+}
+
+interface Props {
+  asked: Asked;
+  onStarted: (started: Started) => void;
+}
+
+/** Asks for confirmation. The documents are counted now, after the same wait for the index as the change has. */
+function Confirmation({ asked, onStarted, onClose }: Props & { onClose: () => void }) {
+  const waits = { WaitForNonStaleResults: true, WaitForNonStaleResultsTimeout: STALE_WAIT };
+  const answer = useAnswer<Preview>(previewCall(asked, waits));
+  const preview = answer.value;
+  const verb = verbOf(asked);
+  const amount = preview && !preview.IsStale ? counted(preview.Total, "document") : "the matching documents";
+
+  function finish(started: Started) {
+    onClose();
+    onStarted(started);
+  }
+
+  return (
+    <Dialog title={`${verb} ${amount} of ${asked.outline.Source.Name}?`} onClose={onClose}>
+      {preview ? (
+        <Form<Started>
+          label={verb}
+          kind={isPatch(asked) ? "primary" : "danger"}
+          call={changeCall(asked)}
+          onDone={finish}
+        >
+          <Subject asked={asked} preview={preview} />
+          {preview.IsStale && <p class="note warning">The index is still catching up, so there may be more.</p>}
+          <p>The query runs again, on the documents as they are then. Only revisions or a backup can undo this.</p>
+        </Form>
+      ) : (
+        <>
+          <Pending answer={answer} />
+          <div>
+            <button type="button" onClick={onClose}>
+              Cancel
+            </button>
+          </div>
+        </>
+      )}
+    </Dialog>
+  );
+}
+
+/** Shows the button that runs a patch, or deletes what a query finds. */
+export function ChangeButton({ asked, disabled, onStarted }: Props & { disabled: boolean }) {
+  const [isAsking, setAsking] = useState(false);
+  const kind = isPatch(asked) ? "primary" : "danger";
+  return (
+    <>
+      <button type="button" class={kind} disabled={disabled} onClick={() => setAsking(true)}>
+        {verbOf(asked)} these
+      </button>
+      {isAsking && <Confirmation asked={asked} onStarted={onStarted} onClose={() => setAsking(false)} />}
+    </>
+  );
+}

@@ -1,0 +1,199 @@
+"""The query page loses no text, and acts only on the query that it shows."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+from playwright.sync_api import Browser, Page, expect
+
+from tests.studio.conftest import (
+    LARGE,
+    check_accessibility,
+    click,
+    confirm,
+    copied,
+    editor,
+    press,
+    put_notes,
+    run_query,
+    visit,
+    watched_page,
+    write,
+)
+from tests.system.scenarios.scenario import Scenario
+
+pytestmark = pytest.mark.usefixtures("refusals")
+BY_N = {"Name": "ByN", "Maps": ["map('Notes', n => ({ N: n.N }))"]}
+
+
+def open_notes(page: Page, scenario: Scenario, db: str, count: int, query: str = "") -> None:
+    put_notes(scenario, db, [(f"notes/{n}", {"N": n, "Name": "it's", "Next": "notes/0"}) for n in range(count)])
+    visit(page, scenario.url(1), "databases/query", database=db, query=query)
+
+
+def expect_tabs(page: Page, *titles: str) -> None:
+    tabs = page.get_by_role("navigation", name="Query tabs").get_by_role("listitem")
+    expect(tabs).to_have_text([f"{title}×" for title in titles])
+
+
+def test_a_patch_with_a_regular_expression_runs(page: Page, scenario: Scenario, db: str) -> None:
+    open_notes(page, scenario, db, 130)
+    run_query(page, """from Notes filter N > 9 update { this.Name = this.Name.replace(/'/g, "") } limit 115""")
+    expect(page.get_by_role("status")).to_contain_text("It would patch 115 documents")
+    expect(page.locator("ins")).to_have_text(['"Name": "its",'])
+    press(page, "Patch these")
+    confirm(page, "Patch")
+    expect(page.get_by_text("The patch is complete: 115 documents")).to_be_visible()
+    assert [scenario.field(1, db, f"notes/{n}", "Name") for n in (9, 10, 124, 125)] == ["it's", "its", "its", "it's"]
+
+
+def test_changes_wait_for_a_run_of_the_edited_query(page: Page, scenario: Scenario, db: str) -> None:
+    open_notes(page, scenario, db, 30, "from Notes")
+    expect(page.get_by_role("button", name="Delete these")).to_be_enabled()
+    write(page, "RQL", "from Notes where N = $n")
+    expect(page.get_by_text("These results are out of date")).to_be_visible()
+    for name in ("Delete these", "Write a patch", "Export CSV", "Export JSON"):
+        expect(page.get_by_role("button", name=name)).to_be_disabled()
+    check_accessibility(page, "query-outdated")
+    run_query(page, "from Notes where N = $n", '{"n": 6}')
+    expect(page.get_by_role("button", name="Delete these")).to_be_enabled()
+    page.get_by_label("Parameters").fill('{"n": 7}')
+    expect(page.get_by_role("button", name="Delete these")).to_be_disabled()
+    press(page, "Run")
+    press(page, "Delete these")
+    dialog = page.get_by_role("dialog", name="Delete 1 document of Notes?")
+    expect(dialog.get_by_role("definition")).to_have_text(["from Notes where N = $n", '{"n": 7}', "notes/7"])
+    check_accessibility(page, "query-delete")
+    confirm(page, "Delete")
+    expect(page.get_by_text("The deletion is complete: 1 document")).to_be_visible()
+    assert scenario.get(1, db, "notes/7") is None
+
+
+def test_exports_are_long_exact_and_report_errors(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
+    open_notes(page, scenario, db, 800)
+    ids = ", ".join(f"'notes/{n}'" for n in range(800))
+    run_query(page, f"from Notes where id() in ({ids}) select N, $large as L include Next", f'{{"large": {LARGE}}}')
+    for label in ("Export CSV", "Export JSON"):
+        with page.expect_download() as download:
+            press(page, label)
+        assert download.value.path().read_text().count(str(LARGE)) == 800
+    refusals |= {400, 500}
+    run_query(page, "declare function f(n) { if (n.N == 799) throw 'too hot'; return n } from Notes n select f(n)")
+    for label, name in (("Export CSV", "results.csv"), ("Export JSON", "results.jsonl")):
+        press(page, label)
+        expect(page.get_by_role("alert")).to_contain_text(f"{name} was not saved")
+        expect(page.get_by_role("alert")).to_contain_text("too hot")
+
+
+def test_copied_queries_run(page: Page, scenario: Scenario, db: str) -> None:
+    scenario.ask(1, "PUT", f"/databases/{db}/admin/indexes", {"Indexes": [BY_N]})
+    put_notes(scenario, db, [("notes/large", {"N": LARGE}), ("notes/near", {"N": LARGE - 1})])
+    open_notes(page, scenario, db, 2)
+    scenario.ask(1, "POST", f"/databases/{db}/queries", {"Query": "from index ByN", "WaitForNonStaleResults": True})
+    for query, printed in (
+        ("from index 'ByN' where N = $n include Next", "notes/large"),
+        ("from Notes where N < $n select facet(Name)", "Range"),
+    ):
+        run_query(page, query, json.dumps({"n": LARGE, "unused": 1}))
+        expect(page.get_by_role("status")).to_contain_text("1 result")
+        program = copied(page, "Copy as Python")
+        assert "pynori.open" in program
+        for command in ([sys.executable, "-c", program], ["sh", "-c", copied(page, "Copy as curl")]):
+            output = subprocess.run(command, capture_output=True, text=True, check=True).stdout
+            assert printed in output and "notes/near" not in output
+
+
+def test_a_stopped_index_is_named_as_the_reason(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
+    failing = {"Name": "Failing", "Maps": ["map('Notes', n => ({ N: JSON.parse(n.Name) }))"]}
+    admin = f"/databases/{db}/admin/indexes"
+    scenario.ask(1, "PUT", admin, {"Indexes": [BY_N, failing]})
+    scenario.ask(1, "POST", f"{admin}/stop?name=ByN")
+    open_notes(page, scenario, db, 200, "from index 'ByN' where N = 1")
+    main = page.get_by_role("main")
+    expect(main).to_contain_text("The index ByN is paused")
+    expect(main).not_to_contain_text("catching up")
+    expect(main).not_to_contain_text("Check the field names")
+    check_accessibility(page, "query-paused")
+    refusals.add(500)
+    waiting = {"Query": "from index Failing", "WaitForNonStaleResults": True}
+    page.request.post(f"{scenario.url(1)}/databases/{db}/queries", data=waiting)
+    run_query(page, "from index Failing")
+    expect(main).to_contain_text("The index Failing has failed")
+    for action, reason in (("stop", "Indexing is paused"), ("disable?name=ByN", "The index ByN is disabled")):
+        scenario.ask(1, "POST", f"{admin}/{action}")
+        run_query(page, "from index ByN")
+        expect(main).to_contain_text(reason)
+
+
+def test_tabs_keep_typed_text(page: Page, browser: Browser, scenario: Scenario, db: str) -> None:
+    """They outlast a reload, another page, a link, a second window and a restart. Switching patches nothing."""
+    patch = "from Notes update { this.N = 9 }"
+    open_notes(page, scenario, db, 1, patch)
+    expect(page.get_by_role("status")).to_contain_text("It would patch 1 document")
+    press(page, "New tab")
+    expect(editor(page, "RQL")).to_be_focused()
+    write(page, "RQL", "from Typed")
+    page.get_by_label("Parameters").fill('{"n": ')
+    page.reload()
+    click(page, "Notes 1")
+    page.go_back()
+    expect(editor(page, "RQL")).to_have_text("from Typed")
+    expect(page.get_by_label("Parameters")).to_have_value('{"n": ')
+    visit(page, scenario.url(1), "databases/query", database=db, query="from Notes")
+    expect_tabs(page, patch, "from Typed", "from Notes")
+    check_accessibility(page, "query-tabs")
+
+    other = page.context.new_page()
+    visit(other, scenario.url(1), "databases/query", database=db)
+    press(page, "History")
+    run_query(other, "from Other")
+    expect_tabs(page, patch, "from Typed", "from Other", "from Notes")
+    other.close()
+    confirm(page, "Close")
+    expect(editor(page, "RQL")).to_have_text("from Notes")
+
+    press(page, "from Notes")
+    page.keyboard.press("Delete")
+    page.keyboard.press("Home")
+    expect(page.get_by_role("status")).to_contain_text("It would patch 1 document")
+    assert scenario.field(1, db, "notes/0", "N") == 0
+    page.keyboard.press("ArrowRight")
+    expect(editor(page, "RQL")).to_have_text("from Typed")
+    with page.expect_event("dialog") as question:
+        page.once("dialog", lambda dialog: dialog.dismiss())
+        page.keyboard.press("Delete")
+    assert "has not been run" in question.value.message
+    with watched_page(browser, storage_state=page.context.storage_state()) as restarted:
+        visit(restarted, scenario.url(1), "databases/query", database=db)
+        expect_tabs(restarted, patch, "from Typed", "from Other")
+        expect(editor(restarted, "RQL")).to_have_text("from Typed")
+
+
+def test_a_star_keeps_the_history_of_another_window(page: Page, scenario: Scenario, db: str) -> None:
+    open_notes(page, scenario, db, 1)
+    run_query(page, "from Notes")
+    press(page, "History")
+    other = page.context.new_page()
+    visit(other, scenario.url(1), "databases/query", database=db)
+    run_query(other, "from Other")
+    expect_tabs(page, "from Other", "from Notes")
+    press(page, "Keep")
+    confirm(page, "Close")
+    press(page, "History")
+    expect(page.get_by_role("dialog").get_by_role("link")).to_have_text(["from Notes", "from Other"])
+
+
+def test_leaving_asks_if_the_storage_is_full(page: Page, scenario: Scenario, db: str) -> None:
+    page.add_init_script("Storage.prototype.setItem = () => { throw new DOMException('', 'QuotaExceededError') }")
+    questions: list[str] = []
+    page.on("dialog", lambda dialog: questions.append(dialog.message) or dialog.dismiss())
+    open_notes(page, scenario, db, 1)
+    run_query(page, "from Notes")
+    expect(page.get_by_role("status")).to_contain_text("1 result")
+    write(page, "RQL", "from Typed")
+    expect(page.get_by_text("storage is full")).to_be_visible()
+    with page.expect_event("dialog"):
+        click(page, "Notes 1")
+    expect(editor(page, "RQL")).to_have_text("from Typed")
+    assert questions == ["Discard the unsaved changes?"]
