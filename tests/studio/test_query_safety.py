@@ -34,7 +34,7 @@ def open_notes(page: Page, scenario: Scenario, db: str, count: int, query: str =
 
 def expect_tabs(page: Page, *titles: str) -> None:
     tabs = page.get_by_role("navigation", name="Query tabs").get_by_role("listitem")
-    expect(tabs).to_have_text([f"{title}×" for title in titles])
+    expect(tabs).to_have_text([f"{title}\N{MULTIPLICATION SIGN}" for title in titles])
 
 
 def test_a_patch_with_a_regular_expression_runs(page: Page, scenario: Scenario, db: str) -> None:
@@ -197,3 +197,34 @@ def test_leaving_asks_if_the_storage_is_full(page: Page, scenario: Scenario, db:
         click(page, "Notes 1")
     expect(editor(page, "RQL")).to_have_text("from Typed")
     assert questions == ["Discard the unsaved changes?"]
+
+
+def test_results_that_are_not_documents(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
+    """Entries of counters cannot be changed. Distinct results are paged by result, and facets are exported."""
+    put_notes(scenario, db, [(f"notes/{n}", {"Half": n // 2}) for n in range(220)])
+    likes = {"Name": "Likes", "Maps": ["counters.map('Notes', 'likes', c => ({ Value: c.Value }))"]}
+    scenario.ask(1, "PUT", f"/databases/{db}/admin/indexes", {"Indexes": [likes]})
+    like = {"DocumentId": "notes/0", "Operations": [{"Type": "Increment", "CounterName": "likes", "Delta": 1}]}
+    scenario.ask(1, "POST", f"/databases/{db}/counters", {"Documents": [like]})
+    scenario.ask(1, "POST", f"/databases/{db}/queries", {"Query": "from index Likes", "WaitForNonStaleResults": True})
+    with page.expect_response(lambda response: "indexes/stats" in response.url):
+        visit(page, scenario.url(1), "databases/query", database=db, query="from index Likes")
+    expect(page.get_by_role("status")).to_contain_text("1 result")
+    expect(page.get_by_role("button", name="Delete these")).to_have_count(0)
+    refusals.add(400)
+    run_query(page, "from index Likes update { this.Seen = true }")
+    expect(page.get_by_role("alert")).to_contain_text("not documents")
+    expect(page.get_by_role("button", name="Patch these")).to_have_count(0)
+    run_query(page, "from Notes select distinct Half")
+    expect(page.get_by_role("status")).to_contain_text("More than 100 results")
+    click(page, "Next")
+    expect(page.get_by_role("status")).to_contain_text("110 results")
+    run_query(page, "from Notes select facet(Half)")
+    expect(page.get_by_role("status")).to_contain_text("1 result ")
+    for label in ("Export CSV", "Export JSON"):
+        with page.expect_download() as download:
+            press(page, label)
+        assert "109" in download.value.path().read_text()
+    write(page, "RQL", "from Notes as n update { n.")
+    page.keyboard.type("Ha")
+    expect(page.get_by_role("option", name="Half")).to_be_visible()
