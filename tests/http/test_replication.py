@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 from typing import Any
+from urllib.parse import quote
 
 from pynori import limits
 from tests.waiting import until
@@ -205,6 +206,23 @@ def test_a_conflict_is_shown_and_ended_by_a_write(run, open_api) -> None:
             found = await done(api, "GET", "/databases/copy/docs?id=users/1")
             assert found["Results"][0]["Name"] == "Both"
             assert (await done(api, "GET", CONFLICTS.replace("/db/", "/copy/")))["TotalResults"] == 0
+
+    run(main())
+
+
+def test_a_resolution_of_other_versions_is_refused(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await conflict(api, 2)
+            for method, id, status in (("PUT", "users/1", 201), ("DELETE", "users/2", 204)):
+                target = f"{CONFLICTS.replace('/db/', '/copy/')}?docId={id}"
+                versions = (await done(api, "GET", target))["Results"]
+                one, other = (f"&changeVector={quote(version['ChangeVector'])}" for version in versions)
+                await api.json(method, target + one, {"Name": "Partly"}, 412)
+                await api.json(method, target + other + one, {"Name": "Both"}, status)
+                await api.json(method, target + other + one, {"Name": "Late"}, 412)
+            assert (await done(api, "GET", "/databases/copy/docs?id=users/1"))["Results"][0]["Name"] == "Both"
+            await api.json("GET", "/databases/copy/docs?id=users/2", status=404)
 
     run(main())
 

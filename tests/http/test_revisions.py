@@ -351,3 +351,23 @@ def test_refusals_name_the_cause(in_shop) -> None:
             assert answer.status >= 400 and said.encode() in answer.body, answer
 
     in_shop(steps)
+
+
+def test_a_revert_can_expect_and_keep_the_present_version(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            shop = Shop(api)
+            await shop.put("users/1", 1)
+            await shop.batch({"Type": "ForceRevisionCreation", "Id": "users/1"})
+            first = (await shop.get("users/1"))["@metadata"]["@change-vector"]
+            second = (await shop.put("users/1", 2))["@change-vector"]
+            revert = {"IdToChangeVector": {"users/1": first}, "KeepCurrent": True}
+            await shop.ask(
+                "POST", "/revisions/revert/docs", revert | {"ExpectedChangeVectors": {"users/1": first}}, 412
+            )
+            assert (await shop.get("users/1"))["n"] == 2
+            await shop.ask("POST", "/revisions/revert/docs", revert | {"ExpectedChangeVectors": {"users/1": second}})
+            assert (await shop.get("users/1"))["n"] == 1
+            assert [revision["n"] for revision in (await shop.ask("GET", "/revisions?id=users/1"))["Results"]] == [2, 1]
+
+    run(main())

@@ -11,12 +11,13 @@ import msgspec
 from pynori import limits
 from pynori.documents.database import Database, Version
 from pynori.documents.kinds import Kind
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, PreconditionFailed
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers.databases import named_record
+from pynori.http.handlers.documents import put_answer, store_body
 from pynori.replication.conflicts import ordered
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, OutgoingLink
@@ -60,6 +61,20 @@ def conflicts(request: Request) -> Response | StreamResponse:
             }
         )
     return StreamResponse(listed(database, request.number("start", 0), request.number("pagesize", CONFLICTS_PAGE_SIZE)))
+
+
+async def resolve(request: Request) -> Response:
+    """Replace the versions of `docId` with the body, or delete them, if they are those that `changeVector` lists."""
+    database, id = request.open_database().database, request.required("docid")
+    expected = set(request.texts("changevector"))
+    if not expected:
+        request.refuse_missing("changeVector")
+    if {version.change_vector for version in database.conflicts(id)} != expected:
+        raise PreconditionFailed(f"the document '{id[:200]}' does not have these versions in conflict")
+    if request.method == "DELETE":
+        await database.delete(id)
+        return Response(204)
+    return put_answer(await store_body(request, database, id, None))
 
 
 def listed(database: Database, skip: int, size: int) -> Iterator[bytes]:

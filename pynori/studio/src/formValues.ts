@@ -1,10 +1,27 @@
 // Converts between stored values and the text of form fields. A parser's error names the field by its label.
 
-export const splitList = (text: string) =>
-  text
-    .split(/[\n,]/)
+/** Parses a list of names with commas or line breaks between them. A name in double quotes is a JSON string. */
+export function splitList(text: string): string[] {
+  const items = text.match(/\s*"(?:[^"\\]|\\["\\/bfnrt]|\\u[\da-fA-F]{4})*"\s*(?=,|\n|$)|[^,\n]+/g) ?? [];
+  return items
     .map((item) => item.trim())
-    .filter(Boolean);
+    .filter(Boolean)
+    .map(unquote);
+}
+
+function unquote(item: string): string {
+  try {
+    return item.startsWith('"') ? JSON.parse(item) : item;
+  } catch {
+    return item;
+  }
+}
+
+/** The reverse of `splitList`. It quotes each name that would not be read back as it is. */
+export function joinList(names?: readonly string[] | null): string {
+  const needsQuotes = (name: string) => /^$|[,\n\r]|^[\s"]|\s$/.test(name);
+  return (names ?? []).map((name) => (needsQuotes(name) ? JSON.stringify(name) : name)).join(", ");
+}
 
 /** Parses a whole number from a form field, and returns null if it is empty. An error names the field by `label`. */
 export function parseCount(label: string, text: string): number | null {
@@ -47,9 +64,13 @@ export function formatTimespan(given?: string | null): string {
   const [, days = "0", ...rest] = /^(?:(\d+)\.)?(\d\d):(\d\d):(\d\d)(?:\.0+)?$/.exec(given ?? "") ?? [];
   if (!rest.length) return given ?? "";
   const total = Number(days) * 86_400 + rest.reduce((sum, part) => sum * 60 + Number(part), 0);
+  if (!total) return "0s";
   const unit = ["d", "h", "m", "s"].find((candidate) => total % UNIT_SECONDS[candidate] === 0)!;
-  return total ? `${total / UNIT_SECONDS[unit]}${unit}` : "";
+  return `${total / UNIT_SECONDS[unit]}${unit}`;
 }
+
+/** Like `formatTimespan`, for a setting in which zero means the same as none. */
+export const formatOptionalTimespan = (given?: string | null) => formatTimespan(given).replace(/^0s$/, "");
 
 /** Returns the properties that make a field a checkbox with this state. */
 export const checkbox = (isOn?: unknown) => ({ type: "checkbox", value: isOn ? "true" : "" });

@@ -1,7 +1,7 @@
 // A form that sends one request. What is typed into it counts as unsaved work until that request succeeds.
 import type { ComponentChildren } from "preact";
 import { useCallback, useContext, useState } from "preact/hooks";
-import type { Call } from "../server";
+import type { Answer, Call } from "../server";
 import { EnclosingDialog, ReportEdit, useUnsaved } from "../unsaved";
 import { Problem } from "./basics";
 import { CopyRequest } from "./CopyRequest";
@@ -24,6 +24,12 @@ export interface FormProps<Value> {
   onDone?: (value: Value, values: Values) => void;
   /** Adds a Cancel button. A form in a dialog has one anyway, which closes the dialog. */
   onCancel?: () => void;
+  /** Takes the place of `perform`. It may throw an Error too. */
+  send?: (label: string, call: Call) => Promise<Answer<Value>>;
+  /** The error to show if the request's condition does not hold. */
+  ifOutdated?: string;
+  /** Tells whether there is unsaved work, for a caller that knows better than the count of edits. */
+  hasChanges?: boolean;
   /** Further buttons. */
   buttons?: ComponentChildren;
   children?: ComponentChildren | ((values: Values) => ComponentChildren);
@@ -42,7 +48,7 @@ export function Form<Value>(props: FormProps<Value>) {
   const [editCount, setEditCount] = useState(0);
   const [savedEditCount, setSavedEditCount] = useState(0);
   const countEdit = useCallback(() => setEditCount((last) => last + 1), []);
-  useUnsaved(editCount > savedEditCount);
+  useUnsaved(props.hasChanges ?? editCount > savedEditCount);
   const dialog = useContext(EnclosingDialog);
   const cancel = props.onCancel ?? dialog?.close;
   const values = { ...valuesOf(fields), ...changed };
@@ -63,8 +69,10 @@ export function Form<Value>(props: FormProps<Value>) {
     const request = !isHeld && buildCall();
     if (!request) return;
     setState({ isBusy: true });
-    const answer = await perform<Value>(label, request);
-    const error = answer.error ?? (props.check?.(answer.value!) || undefined);
+    const { send = perform<Value> } = props;
+    const answer = await send(label, request).catch((thrown: Error): Answer<Value> => ({ error: thrown.message }));
+    const refusal = answer.status === 412 ? props.ifOutdated : undefined;
+    const error = refusal ?? answer.error ?? (props.check?.(answer.value!) || undefined);
     setState({ error });
     if (error) return;
     setSavedEditCount(editCount);

@@ -1,13 +1,5 @@
-// Hooks for the value that an editor is changing.
-import { useRef, useState } from "preact/hooks";
-import { useUnsaved } from "../unsaved";
-
-/** Returns a draft and a function that changes some of its fields. Any change counts as unsaved work. */
-export function useDraft<Draft extends object>(first: Draft): [Draft, (changed: Partial<Draft>) => void] {
-  const [draft, setDraft] = useState<Draft>();
-  useUnsaved(Boolean(draft));
-  return [draft ?? first, (changed) => setDraft((last) => ({ ...(last ?? first), ...changed }))];
-}
+// Small helpers for the values that editors hold.
+import { useRef } from "preact/hooks";
 
 /** Returns a copy of a list with one item changed or, if `changed` is absent, removed. */
 export const withItem = <Item>(list: Item[], index: number, changed?: Partial<Item>) =>

@@ -1,14 +1,18 @@
 // Browses the key-value service by prefix. A change or deletion succeeds only if the key has the version that was shown.
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
+import { isSame } from "../../definitions";
 import { duration, size } from "../../format";
 import { parseCount } from "../../formValues";
 import { Action } from "../../parts/Action";
 import { download, Empty } from "../../parts/basics";
+import { Clash } from "../../parts/Clash";
 import { Dialog } from "../../parts/Dialog";
 import { Loaded } from "../../parts/display";
+import { useKept } from "../../parts/draft";
 import { Field, type FieldSpec, type Values } from "../../parts/Field";
-import { Form } from "../../parts/Form";
+import { Form, valuesOf } from "../../parts/Form";
 import { List } from "../../parts/List";
+import { IS_NEW } from "../../parts/storedDefinition";
 import { go, linkWith, replace, route } from "../../route";
 import { type Call, pathOf, useAnswer } from "../../server";
 
@@ -54,41 +58,67 @@ const valueFields = (entry?: Entry): FieldSpec[] => [
   },
 ];
 
-/** Builds the request that stores a key from the values of the form. */
-function put(escaped: string, { value, ttl }: Values, headers: Record<string, string>): Call {
-  const seconds = parseCount("The expiration", ttl);
-  return {
-    method: "PUT",
-    path: pathOf(pathOfKey(escaped), { ttl_ms: seconds ? seconds * 1_000 : undefined }),
-    body: value,
-    headers,
-  };
+/** Builds the request that stores a key. */
+function put(escaped: string, value: string, ttlMs: number | undefined, headers: Record<string, string>): Call {
+  const path = pathOf(pathOfKey(escaped), { ttl_ms: ttlMs });
+  return { method: "PUT", path, body: value, headers: { ...headers, "Content-Type": "application/octet-stream" } };
+}
+
+const ttlMsOf = ({ ttl }: Values) => (parseCount("The expiration", ttl) ?? 0) * 1_000 || undefined;
+
+const OUTDATED = "Nothing was changed, because someone else has changed or deleted the key.";
+
+interface ChangeProps {
+  /** The key when the dialog was opened, and as the list has it now. */
+  entry: Entry;
+  listed?: Entry;
+  /** When the list that had `entry` was loaded, in milliseconds since 1970. */
+  listedAt: number;
+  isDeletion: boolean;
+  onClose: () => void;
 }
 
 /** Shows the dialog that edits or deletes one key. */
-function Change({ entry, isDeletion, onClose }: { entry: Entry; isDeletion: boolean; onClose: () => void }) {
+function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
   const escaped = escapedKey(entry);
+  const [{ expected }, setExpected] = useState<{ expected?: Entry }>({ expected: entry });
+  const fields = valueFields(entry);
+  function save(values: Values): Call {
+    // An expiration that was not edited stays at its time.
+    const keepsExpiration = entry.ttl_ms && values.ttl === valuesOf(fields).ttl;
+    const ttlMs = keepsExpiration ? Math.max(1, listedAt + entry.ttl_ms! - Date.now()) : ttlMsOf(values);
+    return put(escaped, values.value, ttlMs, expected ? condition(expected) : IS_NEW);
+  }
   return (
     <Dialog title={isDeletion ? `Delete the key ${nameOf(entry)}?` : `Edit ${nameOf(entry)}`} onClose={onClose}>
-      <p class="quiet">
-        This applies only while the key has the version {entry.version.term}-{entry.version.index}.
-      </p>
+      {expected && (
+        <p class="quiet">
+          This applies only while the key has the version {expected.version.term}-{expected.version.index}.
+        </p>
+      )}
       {isDeletion ? (
         <Form
           label="Delete"
           kind="danger"
           done="The key was deleted."
+          ifOutdated={OUTDATED}
           onDone={onClose}
           call={() => ({ method: "DELETE", path: pathOfKey(escaped), headers: condition(entry) })}
         />
       ) : (
-        <Form
-          label="Save"
-          done="The key was saved."
-          onDone={onClose}
-          fields={valueFields(entry)}
-          call={(values) => put(escaped, values, condition(entry))}
-        />
+        <Form label="Save" done="The key was saved." ifOutdated={OUTDATED} onDone={onClose} fields={fields} call={save}>
+          {({ value }) =>
+            !isSame(listed?.version, expected?.version) && (
+              <Clash
+                noun="key"
+                stored={listed && (listed.value ?? "(binary)")}
+                mine={value}
+                onKeep={() => setExpected({ expected: listed })}
+                onDiscard={onClose}
+              />
+            )
+          }
+        </Form>
       )}
     </Dialog>
   );
@@ -97,17 +127,19 @@ function Change({ entry, isDeletion, onClose }: { entry: Entry; isDeletion: bool
 /** Lists one page of the keys that begin with a prefix. */
 export function Keys() {
   const { prefix = "", after = "" } = route.value.given;
-  const [changed, setChanged] = useState<{ entry: Entry; isDeletion: boolean }>();
+  const [changed, setChanged] = useState<Pick<ChangeProps, "entry" | "listedAt" | "isDeletion">>();
   // `after` is the last key of the previous page. It is already percent-encoded, so it is checked and added as it is.
   const start = /^[\w%.!~*'()-]+$/.test(after) ? `&start_after=${after}` : "";
   const answer = useAnswer<{ entries: Entry[]; more: boolean }>({
     path: pathOf("kv", { prefix, limit: PAGE_KEYS }) + start,
   });
+  const listedAt = useMemo(Date.now, [answer.value]);
+  const entries = useKept(answer.value)?.entries;
   const buttons = (entry: Entry) => (
     <>
       {/* A text area would change carriage returns. */}
       {entry.value !== undefined && !entry.value.includes("\r") ? (
-        <button type="button" onClick={() => setChanged({ entry, isDeletion: false })}>
+        <button type="button" onClick={() => setChanged({ entry, listedAt, isDeletion: false })}>
           Edit
         </button>
       ) : (
@@ -115,7 +147,7 @@ export function Keys() {
           Download
         </button>
       )}
-      <button type="button" class="danger" onClick={() => setChanged({ entry, isDeletion: true })}>
+      <button type="button" class="danger" onClick={() => setChanged({ entry, listedAt, isDeletion: true })}>
         Delete
       </button>
     </>
@@ -131,7 +163,8 @@ export function Keys() {
           kind="primary"
           done="The key was saved."
           fields={[{ name: "key", label: "Key", required: true }, ...valueFields()]}
-          call={(values) => put(encodeURIComponent(values.key), values, { "If-None-Match": "*" })}
+          call={(values) => put(encodeURIComponent(values.key), values.value, ttlMsOf(values), IS_NEW)}
+          ifOutdated="Not saved: this key exists. Edit it in the list."
         />
       </div>
       <Loaded answer={answer}>
@@ -178,7 +211,13 @@ export function Keys() {
           </>
         )}
       </Loaded>
-      {changed && <Change {...changed} onClose={() => setChanged(undefined)} />}
+      {changed && (
+        <Change
+          {...changed}
+          listed={entries?.find((entry) => escapedKey(entry) === escapedKey(changed.entry))}
+          onClose={() => setChanged(undefined)}
+        />
+      )}
     </>
   );
 }

@@ -4,6 +4,8 @@ import { counted, size } from "../../format";
 import { parseCount } from "../../formValues";
 import { Action } from "../../parts/Action";
 import { Empty, Moment } from "../../parts/basics";
+import { DefinitionForm } from "../../parts/DefinitionForm";
+import { useDefinitionDraft } from "../../parts/definitionDraft";
 import { Ago, Badge, Loaded } from "../../parts/display";
 import { Field, type Values } from "../../parts/Field";
 import { Form } from "../../parts/Form";
@@ -11,7 +13,14 @@ import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
 import { leave, linkWith, route } from "../../route";
 import { POLL_MS, pathOf, post, useAnswer } from "../../server";
-import { newBackup, useBackup } from "../tasks/BackupEditor";
+import {
+  type Backup,
+  type BackupDraft,
+  BackupFields,
+  backupDefinition,
+  backupDraft,
+  newBackup,
+} from "../tasks/BackupEditor";
 import { type Destinations, keyOf, PLACES, placeFields, placeOf } from "../tasks/destination";
 import { inWords } from "../tasks/Schedule";
 
@@ -35,35 +44,28 @@ const chosen = ({ shard, key }: Values) => ({
   BackupEncryptionSettings: keyOf(key),
 });
 
-/** Shows the form for a new schedule of snapshots. */
-function ScheduleEditor() {
-  const { draft, change, made, fields } = useBackup(
-    { ...newBackup(), Name: "Snapshot", IncrementalBackupFrequency: null },
-    { testPath: "admin/backup/test", isOnlyFull: true },
-  );
-  const close = () => leave(linkWith({ schedule: "" }));
+/** Edits the schedule with a name or, without one, a new schedule. */
+function ScheduleEditor({ name }: { name?: string }) {
+  const editing = useDefinitionDraft<Backup, BackupDraft>({
+    noun: "schedule",
+    source: name ? { kind: "snapshot-schedule", name } : undefined,
+    toDraft: (schedule) =>
+      backupDraft(schedule ?? { ...newBackup(), Name: "Snapshot", IncrementalBackupFrequency: null }),
+    toDefinition: backupDefinition,
+    call: (schedule) => ({ method: "PUT", path: "admin/shards/schedules", body: schedule }),
+  });
+  const { draft, change } = editing;
+  const close = () => leave(linkWith({ schedule: "", name: "" }));
   return (
     <div class="narrow">
-      <Form
-        label="Save"
-        done="The schedule was saved."
-        onDone={close}
-        buttons={
-          <button type="button" onClick={close}>
-            Cancel
-          </button>
-        }
-        call={() => ({ method: "PUT", path: "admin/shards/schedules", body: made() })}
-      >
-        <Field
-          label="Name"
-          required
-          value={draft.Name}
-          hint="It replaces a schedule of the same name."
-          onChange={(Name) => change({ Name })}
-        />
-        {fields}
-      </Form>
+      <DefinitionForm editing={editing} done="The schedule was saved." onDone={close} onCancel={close}>
+        {name ? (
+          <h2>{name}</h2>
+        ) : (
+          <Field label="Name" required value={draft.Name} onChange={(Name) => change({ Name })} />
+        )}
+        <BackupFields draft={draft} change={change} testPath="admin/backup/test" isOnlyFull />
+      </DefinitionForm>
     </div>
   );
 }
@@ -116,6 +118,7 @@ function Files({ folder }: { folder?: string }) {
           <Form
             key={type}
             label="List snapshots"
+            hasChanges={false}
             fields={placeFields(type, place, { placeholder: "the node's default folder" })}
             call={(values) => post("admin/shards/snapshots", placeOf(type, values))}
             onDone={(_, values) => setGiven(placeOf(type, values))}
@@ -230,14 +233,20 @@ function Overview() {
                 title: "Actions",
                 kind: "actions",
                 cell: ({ Name: name }) => (
-                  <Action
-                    label="Delete"
-                    kind="danger"
-                    title={`Delete the schedule ${name}?`}
-                    call={{ method: "DELETE", path: pathOf("admin/shards/schedules", { name }) }}
-                  >
-                    <p>Its snapshots are kept.</p>
-                  </Action>
+                  <>
+                    <a class="button" href={linkWith({ schedule: "edit", name })}>
+                      Edit
+                    </a>
+                    <Action
+                      done="The schedule was deleted."
+                      label="Delete"
+                      kind="danger"
+                      title={`Delete the schedule ${name}?`}
+                      call={{ method: "DELETE", path: pathOf("admin/shards/schedules", { name }) }}
+                    >
+                      <p>Its snapshots are kept.</p>
+                    </Action>
+                  </>
                 ),
               },
             ]}
@@ -257,4 +266,7 @@ function Overview() {
   );
 }
 
-export const Snapshots = () => (route.value.given.schedule ? <ScheduleEditor /> : <Overview />);
+export function Snapshots() {
+  const { schedule, name } = route.value.given;
+  return schedule ? <ScheduleEditor key={name} name={name} /> : <Overview />;
+}

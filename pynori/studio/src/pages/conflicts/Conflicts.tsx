@@ -1,13 +1,15 @@
 // The conflicts page: open conflicts, resolved ones, and the rules that resolve them.
-import { useMemo, useRef } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 import { counted } from "../../format";
 import { chosenTab, documentLink, Empty, Heading, Moment, Pager, Pending, Tabs } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { linkWith, linkWithin, paging, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
+import { useUnsaved } from "../../unsaved";
 import { RevisionList } from "../documents/Revisions";
-import { Merge } from "./Merge";
+import { LateMerge } from "./LateMerge";
+import { Merge, type MergeDraft } from "./Merge";
 import { Rules } from "./Rules";
 import { versionsCall, versionsOf } from "./versions";
 
@@ -56,20 +58,25 @@ function Conflict({ database, id }: { database: string; id: string }) {
   const response = answer.value ?? last.current;
   last.current = response;
   const versions = useMemo(() => versionsOf(response ?? "{}"), [response]);
+  const [draft, setDraft] = useState<MergeDraft>();
+  useUnsaved(Boolean(draft));
+  function content() {
+    if (!response) return <Pending answer={answer} />;
+    if (versions.length)
+      return <Merge database={database} id={id} versions={versions} draft={draft} onDraft={setDraft} />;
+    if (draft) return <LateMerge database={database} id={id} draft={draft} onDraft={setDraft} />;
+    return (
+      <Empty title="This document is not in conflict">
+        <p>
+          <a href={documentLink(id)}>Open it</a>
+        </p>
+      </Empty>
+    );
+  }
   return (
     <>
       <Heading title={id} note={versions.length ? `${counted(versions.length, "version")} in conflict` : ""} />
-      {!response ? (
-        <Pending answer={answer} />
-      ) : versions.length ? (
-        <Merge database={database} id={id} versions={versions} />
-      ) : (
-        <Empty title="This document is not in conflict">
-          <p>
-            <a href={documentLink(id)}>Open it</a>
-          </p>
-        </Empty>
-      )}
+      {content()}
     </>
   );
 }

@@ -1,10 +1,10 @@
 // The versions of one document side by side, and the merge that will replace them.
 import { useMemo } from "preact/hooks";
+import { isSame } from "../../definitions";
 import { jsonProblem, pretty } from "../../jsonText";
 import { Action } from "../../parts/Action";
 import { Moment, Vector } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
-import { useDraft } from "../../parts/draft";
 import { Form } from "../../parts/Form";
 import { Editor } from "../../parts/heavy";
 import { List } from "../../parts/List";
@@ -62,8 +62,24 @@ function Choices({
   );
 }
 
+/** A merge that the user has edited, and the versions that were in conflict when that began. */
+export interface MergeDraft {
+  text: string;
+  from: Version[];
+}
+
+interface Props {
+  database: string;
+  id: string;
+  versions: Version[];
+  draft?: MergeDraft;
+  onDraft: (draft: MergeDraft) => void;
+}
+
+const OUTDATED = "Nothing was changed, because the versions of the document have changed. Compare them again.";
+
 /** Compares the versions, and lets the user edit and save a proposed merge or delete the document. */
-export function Merge({ database, id, versions }: { database: string; id: string; versions: Version[] }) {
+export function Merge({ database, id, versions, draft, onDraft }: Props) {
   const proposal = useMemo(
     () =>
       mergeVersions(
@@ -73,11 +89,11 @@ export function Merge({ database, id, versions }: { database: string; id: string
       ),
     [versions],
   );
-  // `text` is set once the user edits the proposal. `from` holds the versions at that time, to notice later ones.
-  const [draft, change] = useDraft<{ text?: string; from?: Version[] }>({});
-  const text = draft.text ?? proposal.text;
-  const setText = (changed: string) => change({ text: changed, from: draft.from ?? versions });
-  const path = databasePath(database, "docs", { id });
+  const text = draft?.text ?? proposal.text;
+  const seen = draft?.from ?? versions;
+  const vectorsOf = (some: Version[]) => some.map((version) => version.vector).toSorted();
+  const setText = (changed: string) => onDraft({ text: changed, from: seen });
+  const path = databasePath(database, "replication/conflicts", { docId: id, changeVector: vectorsOf(seen) });
   const close = () => leave(linkWithin("databases/conflicts"));
   const title = (index: number) => `Version ${index + 1}${versions[index].text ? "" : " (deleted)"}`;
   const writer = (version: Version) => writerOf(version, versions);
@@ -114,6 +130,8 @@ export function Merge({ database, id, versions }: { database: string; id: string
               kind="danger"
               title={`Delete all versions of ${id}?`}
               call={{ method: "DELETE", path }}
+              ifOutdated={OUTDATED}
+              done="The document was deleted."
               onDone={close}
             />
           </div>
@@ -121,12 +139,16 @@ export function Merge({ database, id, versions }: { database: string; id: string
             label="Resolve and save"
             call={() => ({ method: "PUT", path, body: requireJsonObject(text) })}
             done="The conflict is resolved."
+            ifOutdated={OUTDATED}
             onDone={close}
           >
-            {draft.from && draft.from !== versions && (
-              <p class="error" role="alert">
-                The versions have changed since you began. Compare them with your merge again.
-              </p>
+            {!isSame(vectorsOf(seen), vectorsOf(versions)) && (
+              <div class="bar error" role="alert">
+                <span class="grow">The versions have changed since you began. Compare them with your merge again.</span>
+                <button type="button" onClick={() => onDraft({ text, from: versions })}>
+                  Keep my merge
+                </button>
+              </div>
             )}
             <p>
               {versions.every((version) => version.text)

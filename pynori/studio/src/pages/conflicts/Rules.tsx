@@ -4,13 +4,14 @@ import { type Json, stringify } from "../../json";
 import { jsonProblem, pretty } from "../../jsonText";
 import { Action } from "../../parts/Action";
 import { Empty, Pending, Problem } from "../../parts/basics";
-import { useDraft, useKept } from "../../parts/draft";
-import { Field, type Values } from "../../parts/Field";
-import { Form } from "../../parts/Form";
+import { DefinitionFields, DefinitionForm } from "../../parts/DefinitionForm";
+import { useDefinitionDraft } from "../../parts/definitionDraft";
+import { Field } from "../../parts/Field";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
 import { perform } from "../../parts/performing";
+import { conditional, useStoredDefinition } from "../../parts/storedDefinition";
 import { leave, linkWith, route } from "../../route";
 import { type Answer, ask, type Call, type Database, databasePath, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
@@ -22,12 +23,11 @@ const FIRST_SCRIPT =
 const FIRST_VERSIONS = stringify([{ Name: "John" }, { Name: "Doe" }], "");
 const [OFFERED_CONFLICTS, POLL_MS] = [100, 3_000];
 
-/** The conflict rules of a database. `Failures` has the last error of each collection's script. */
+/** The conflict rules of a database. */
 interface Solver {
   ResolveByCollection: Record<string, { Script: string }>;
   ResolveToLatest: boolean;
   AuthoritativeNode?: string | null;
-  Failures?: Record<string, string>;
 }
 
 /** The result of a test run of a merge script. */
@@ -38,15 +38,18 @@ interface Tried {
   Output: string[];
 }
 
-interface Props {
-  database: string;
-  solver: Solver;
+/** The merge script of one collection. */
+interface MergeScript {
+  Collection: string;
+  Script: string;
 }
 
+const solverSource = (database: string) => ({ database, kind: "conflict-solver" });
+
 /** Builds the request that saves the rules with some of them changed. */
-const saving = ({ database, solver }: Props, changed: Partial<Solver>): Call => ({
+const saving = (database: string, solver: Solver, changed: Partial<Solver>): Call => ({
   path: pathOf("admin/replication/conflicts/solver", { name: database }),
-  body: { ...solver, Failures: undefined, ...changed },
+  body: { ...solver, ...changed },
 });
 
 /** Returns the merge scripts of all collections except one. */
@@ -54,11 +57,23 @@ const without = ({ ResolveByCollection }: Solver, collection: string) =>
   Object.fromEntries(Object.entries(ResolveByCollection).filter(([name]) => name !== collection));
 
 /** Edits and tests the merge script of a collection. For a new script, `collection` is empty. */
-function ScriptEditor(props: Props & { collection: string }) {
-  const { database, solver, collection } = props;
-  const [{ script }, change] = useDraft({
-    script: new Map(Object.entries(solver.ResolveByCollection)).get(collection)?.Script ?? FIRST_SCRIPT,
+function ScriptEditor({ database, collection }: { database: string; collection: string }) {
+  const editing = useDefinitionDraft<MergeScript, MergeScript, Solver>({
+    noun: "script",
+    source: solverSource(database),
+    partOf: ({ ResolveByCollection: scripts }) =>
+      Object.hasOwn(scripts, collection) ? { Collection: collection, Script: scripts[collection].Script } : undefined,
+    toDraft: (stored) => stored ?? { Collection: collection, Script: FIRST_SCRIPT },
+    toDefinition: (draft) => ({ ...draft, Collection: draft.Collection.trim() }),
+    call({ Collection, Script }, solver) {
+      const others = without(solver!, collection);
+      const taken = Object.keys(others).find((name) => name.toLowerCase() === Collection.toLowerCase());
+      if (taken) throw new Error(`${taken} already has a merge script. Edit that one, or delete it first.`);
+      return saving(database, solver!, { ResolveByCollection: { ...others, [Collection]: { Script } } });
+    },
   });
+  const { draft, change } = editing;
+  const script = draft.Script;
   const [versions, setVersions] = useState({ id: "", text: FIRST_VERSIONS, hasTombstone: false });
   const [{ value, error }, setTried] = useState<Answer<Tried>>({});
   const path = databasePath(database, "replication/conflicts", { pageSize: OFFERED_CONFLICTS });
@@ -72,13 +87,6 @@ function ScriptEditor(props: Props & { collection: string }) {
     const all = versionsOf((id && (await ask<string>(versionsCall(database, id))).value) || "{}");
     const kept = all.filter((version) => version.text).map((version) => version.whole);
     setVersions({ id, text: id ? pretty(`[${kept}]`) : versions.text, hasTombstone: kept.length < all.length });
-  }
-
-  function save({ name }: Values) {
-    const others = without(solver, collection);
-    const taken = Object.keys(others).find((otherName) => otherName.toLowerCase() === name.trim().toLowerCase());
-    if (taken) throw new Error(`${taken} already has a merge script. Edit that one, or delete it first.`);
-    return saving(props, { ResolveByCollection: { ...others, [name.trim()]: { Script: script } } });
   }
 
   async function test() {
@@ -97,23 +105,19 @@ function ScriptEditor(props: Props & { collection: string }) {
 
   return (
     <>
-      <Form
+      <DefinitionForm
+        editing={editing}
         label="Save the script"
         done="The script is saved. It also resolves the open conflicts."
         onDone={close}
-        fields={[{ name: "name", label: "Collection", value: collection, required: true }]}
-        call={save}
+        onCancel={close}
         buttons={
-          <>
-            <button type="button" onClick={test}>
-              Test
-            </button>
-            <button type="button" onClick={close}>
-              Cancel
-            </button>
-          </>
+          <button type="button" onClick={test}>
+            Test
+          </button>
         }
       >
+        <Field label="Collection" required value={draft.Collection} onChange={(Collection) => change({ Collection })} />
         <div class="columns">
           <div class="stack">
             <h2>Script</h2>
@@ -121,7 +125,7 @@ function ScriptEditor(props: Props & { collection: string }) {
               label="Script"
               language="javascript"
               value={script}
-              onChange={(text) => change({ script: text })}
+              onChange={(text) => change({ Script: text })}
               onSubmit={test}
               lines={10}
               mark={locateError(script, error)}
@@ -153,7 +157,7 @@ function ScriptEditor(props: Props & { collection: string }) {
             />
           </div>
         </div>
-      </Form>
+      </DefinitionForm>
       <Problem error={error} />
       {value && (
         <div class="stack">
@@ -175,9 +179,9 @@ function ScriptEditor(props: Props & { collection: string }) {
 }
 
 /** Shows the rules that apply where no script decides: the authoritative node, and whether the latest version wins. */
-function Fallback(props: Props) {
-  const { AuthoritativeNode, ResolveToLatest } = props.solver;
-  const group = useAnswer<Database>({ path: pathOf("databases", { name: props.database }) }).value?.NodesTopology;
+function Fallback({ database, solver }: { database: string; solver: Solver }) {
+  const { AuthoritativeNode, ResolveToLatest } = solver;
+  const group = useAnswer<Database>({ path: pathOf("databases", { name: database }) }).value?.NodesTopology;
   const tags = [
     ...new Set([
       ...[group?.Members, group?.Rehabs, group?.Promotables]
@@ -195,41 +199,42 @@ function Fallback(props: Props) {
     );
   return (
     <div class="box">
-      <Form
+      <DefinitionFields<Omit<Solver, "ResolveByCollection">, Solver>
+        noun="rule"
+        source={solverSource(database)}
+        partOf={({ ResolveByCollection: _, ...rules }) => rules}
         label="Save the rules"
         done="The rules are saved. They also resolve the open conflicts."
-        fields={[
+        fields={(rules) => [
           {
             name: "node",
             label: "Authoritative node, whose version wins",
-            value: AuthoritativeNode ?? "",
+            value: rules?.AuthoritativeNode ?? "",
             options: [["", "None"], ...tags.filter(Boolean).sort()],
           },
           {
             name: "latest",
             label: "Otherwise the latest version wins",
             type: "checkbox",
-            value: ResolveToLatest ? "true" : "",
+            value: rules?.ResolveToLatest ? "true" : "",
             hint: "Without a rule, a conflict stays open until someone saves the document.",
           },
         ]}
-        call={({ node, latest }) =>
-          saving(props, { AuthoritativeNode: node || null, ResolveToLatest: Boolean(latest) })
-        }
+        toDefinition={({ node, latest }) => ({ AuthoritativeNode: node || null, ResolveToLatest: Boolean(latest) })}
+        call={(rules, stored) => saving(database, stored!, rules)}
       />
     </div>
   );
 }
 
-/** Shows all rules or, if the URL names a script, the editor of that script. */
-export function Rules({ database }: { database: string }) {
-  const answer = useAnswer<Solver>({ path: databasePath(database, "replication/conflicts/solver") }, POLL_MS);
-  const solver = useKept(answer.value);
-  const { script = "", new: isNew } = route.value.given;
-  if (!solver) return <Pending answer={answer} />;
-  if ((script || isNew) && may("admin"))
-    return <ScriptEditor key={script} database={database} solver={solver} collection={script} />;
-  const failures = new Map(Object.entries(solver.Failures ?? {}).map(([name, text]) => [name.toLowerCase(), text]));
+/** Lists the merge scripts with their last errors, and the other rules. */
+function Overview({ database }: { database: string }) {
+  const { answer, stored } = useStoredDefinition<Solver>(solverSource(database));
+  const path = databasePath(database, "replication/conflicts/solver");
+  const reported = useAnswer<{ Failures: Record<string, string> }>({ path }, POLL_MS).value?.Failures ?? {};
+  if (!stored?.Definition) return <Pending answer={answer} />;
+  const solver = stored.Definition;
+  const failures = new Map(Object.entries(reported).map(([name, text]) => [name.toLowerCase(), text]));
   const buttons = ([name]: [string, unknown]) =>
     may("admin") && (
       <>
@@ -240,7 +245,9 @@ export function Rules({ database }: { database: string }) {
           label="Delete"
           kind="danger"
           title={`Delete the merge script of ${name}?`}
-          call={saving({ database, solver }, { ResolveByCollection: without(solver, name) })}
+          call={conditional(saving(database, solver, { ResolveByCollection: without(solver, name) }), stored.Version)}
+          ifOutdated="Nothing was deleted, because someone else has just changed the rules. Try again."
+          done="The script was deleted."
         />
       </>
     );
@@ -281,4 +288,11 @@ export function Rules({ database }: { database: string }) {
       <Fallback database={database} solver={solver} />
     </>
   );
+}
+
+/** Shows all rules or, if the URL names a script, the editor of that script. */
+export function Rules({ database }: { database: string }) {
+  const { script = "", new: isNew } = route.value.given;
+  if ((script || isNew) && may("admin")) return <ScriptEditor key={script} database={database} collection={script} />;
+  return <Overview database={database} />;
 }

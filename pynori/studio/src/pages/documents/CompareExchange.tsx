@@ -1,65 +1,105 @@
 // The compare-exchange values of a database. A change holds only if the value still has the index that was shown.
-import { useState } from "preact/hooks";
+import { useMemo, useState } from "preact/hooks";
 import { dateOf, toLocalInput } from "../../format";
-import { type Json, type JsonObject, metadata, stringify } from "../../json";
-import { jsonProblem } from "../../jsonText";
+import { type JsonObject, stringify } from "../../json";
+import { jsonProblem, membersOf, objectOf, pretty } from "../../jsonText";
 import { Action } from "../../parts/Action";
 import { Empty, Heading, Moment, Pager, Pending } from "../../parts/basics";
+import { Clash } from "../../parts/Clash";
 import { Dialog } from "../../parts/Dialog";
 import { Field, type Values } from "../../parts/Field";
 import { Form } from "../../parts/Form";
 import { Editor } from "../../parts/heavy";
 import { List } from "../../parts/List";
 import { linkWith, paging, replace, route } from "../../route";
-import { databasePath, useAnswer } from "../../server";
+import { databasePath, POLL_MS, useAnswer } from "../../server";
 import { may } from "../../session";
+import { resultsOf } from "./stored";
 
 const PAGE_SIZE = 100;
 
 interface Entry {
   Key: string;
+  /** 0 for a key that has no value. */
   Index: number;
-  Value: JsonObject | null;
+  /** The JSON texts of the value and of its metadata, which keep digits and the order of members. */
+  text: string;
+  metadata: Map<string, string>;
 }
 
-const NEW: Entry = { Key: "", Index: 0, Value: { Object: "" } };
+const NEW: Entry = { Key: "", Index: 0, text: '""', metadata: new Map() };
 
-const storedValue = (entry: Entry): Json => entry.Value?.Object ?? null;
+function entryOf(result: string): Entry {
+  const { Key, Index, Value } = JSON.parse(result);
+  const members = membersOf(Value ? membersOf(result).get("Value") : undefined);
+  return { Key, Index, text: members.get("Object") ?? "null", metadata: membersOf(members.get("@metadata")) };
+}
+
+const expiryOf = (entry: Entry): string => JSON.parse(entry.metadata.get("@expires") ?? "null") ?? "";
 
 /** Returns an error message if the server rejected a change because the value had changed in the meantime. */
 const refusal = ({ Successful, Value }: { Successful: boolean; Value: JsonObject | null }) =>
   !Successful &&
   `Nothing was changed, because someone else was first. The key now has ${Value ? `the value ${stringify(Value.Object)}` : "no value"}.`;
 
-/** Shows the dialog that edits a value and its expiration. An entry without a key is a new one. */
-function Change({ database, entry, onClose }: { database: string; entry: Entry; onClose: () => void }) {
-  const [text, setText] = useState(stringify(storedValue(entry), ""));
+interface ChangeProps {
+  database: string;
+  /** The entry when the dialog was opened. One without a key is new. */
+  opened: Entry;
+  onClose: () => void;
+}
+
+/** Shows the dialog that edits a value and its expiration. */
+function Change({ database, opened, onClose }: ChangeProps) {
+  const [text, setText] = useState(pretty(opened.text));
+  const [index, setIndex] = useState(opened.Index); // that a save expects
+  const path = databasePath(database, "cmpxchg", { key: opened.Key });
+  const now = useAnswer<string>(opened.Key ? { path, as: "text" } : undefined, POLL_MS);
+  const [stored] = useMemo(
+    () =>
+      resultsOf(now.value || "{}")
+        .map(entryOf)
+        .filter((entry) => entry.Index > 0),
+    [now.value],
+  );
+  const hasClash = (Boolean(now.value) || now.status === 404) && (stored?.Index ?? 0) !== index;
   const expiry = {
     name: "expires",
     label: "Expires",
     type: "datetime-local",
-    value: toLocalInput(+dateOf(metadata(entry.Value, "@expires"))),
+    value: toLocalInput(+dateOf(expiryOf(opened))),
     hint: "In local time. Empty: never.",
   };
-  function call({ key = entry.Key, expires }: Values) {
+  function call({ key = opened.Key, expires }: Values) {
     const problem = jsonProblem(text);
     if (problem) throw new Error(`The value is not valid JSON (a string needs quotes): ${problem.message}`);
-    const { "@expires": before, ...kept } = (entry.Value?.["@metadata"] ?? {}) as JsonObject;
+    const metadata = new Map(opened.metadata);
     // An expiration that was not edited keeps its stored text, which is more precise than the input.
-    if (expires) kept["@expires"] = expires === expiry.value ? before : new Date(expires).toISOString();
-    const body = `{"Object": ${text}${Object.keys(kept).length ? `, "@metadata": ${stringify(kept)}` : ""}}`;
-    return { method: "PUT", path: databasePath(database, "cmpxchg", { key, index: entry.Index }), body };
+    if (expires !== expiry.value) metadata.delete("@expires");
+    if (expires !== expiry.value && expires) metadata.set("@expires", JSON.stringify(new Date(expires)));
+    const body = `{"Object": ${text}${metadata.size ? `, "@metadata": ${objectOf(metadata)}` : ""}}`;
+    return { method: "PUT", path: databasePath(database, "cmpxchg", { key, index }), body };
   }
   return (
-    <Dialog title={entry.Key || "New value"} onClose={onClose}>
+    <Dialog title={opened.Key || "New value"} onClose={onClose}>
       <Form
         label="Save"
-        fields={entry.Key ? [expiry] : [{ name: "key", label: "Key", required: true }, expiry]}
+        fields={opened.Key ? [expiry] : [{ name: "key", label: "Key", required: true }, expiry]}
         call={call}
         check={refusal}
+        done="The value was saved."
         onDone={onClose}
       >
         <Editor label="Value" language="json" value={text} onChange={setText} lines={5} />
+        {hasClash && (
+          <Clash
+            noun="value"
+            stored={stored && pretty(stored.text)}
+            mine={text}
+            onKeep={() => setIndex(stored?.Index ?? 0)}
+            onDiscard={onClose}
+          />
+        )}
       </Form>
     </Dialog>
   );
@@ -73,8 +113,8 @@ export function CompareExchange({ database }: { database: string }) {
     start: paging().start,
     pageSize: PAGE_SIZE + 1,
   });
-  const answer = useAnswer<{ Results: Entry[] }>({ path, as: "exact" });
-  const entries = answer.value?.Results;
+  const answer = useAnswer<string>({ path, as: "text" });
+  const entries = useMemo(() => (answer.value ? resultsOf(answer.value).map(entryOf) : undefined), [answer.value]);
   const buttons = (entry: Entry) =>
     may("write") && (
       <>
@@ -85,6 +125,7 @@ export function CompareExchange({ database }: { database: string }) {
           label="Delete"
           kind="danger"
           title={`Delete the compare-exchange value ${entry.Key}?`}
+          done="The value was deleted."
           check={refusal}
           call={{ method: "DELETE", path: databasePath(database, "cmpxchg", { key: entry.Key, index: entry.Index }) }}
         />
@@ -116,12 +157,12 @@ export function CompareExchange({ database }: { database: string }) {
             {
               title: "Value",
               kind: "wrap",
-              cell: (entry) => <code>{stringify(storedValue(entry)).slice(0, 1_000)}</code>,
+              cell: (entry) => <code>{entry.text.slice(0, 1_000)}</code>,
             },
             { title: "Index", kind: "number", cell: (entry) => entry.Index },
             {
               title: "Expires",
-              cell: ({ Value }) => metadata(Value, "@expires") && <Moment utc={metadata(Value, "@expires")} />,
+              cell: (entry) => expiryOf(entry) && <Moment utc={expiryOf(entry)} />,
             },
             { title: "Actions", kind: "actions", cell: buttons },
           ]}
@@ -132,7 +173,7 @@ export function CompareExchange({ database }: { database: string }) {
         </List>
       )}
       <Pager size={PAGE_SIZE} hasMore={(entries?.length ?? 0) > PAGE_SIZE} />
-      {edited && <Change database={database} entry={edited} onClose={() => setEdited(undefined)} />}
+      {edited && <Change database={database} opened={edited} onClose={() => setEdited(undefined)} />}
     </>
   );
 }

@@ -18,8 +18,8 @@ import {
   useIsId,
   Vector,
 } from "../../parts/basics";
+import { Clash } from "../../parts/Clash";
 import { CopyRequest } from "../../parts/CopyRequest";
-import { Diff } from "../../parts/Diff";
 import { Editor } from "../../parts/heavy";
 import { leave, linkWithin, route } from "../../route";
 import { databasePath } from "../../server";
@@ -104,7 +104,15 @@ interface Draft {
 }
 
 /** Offers to merge, keep or discard a draft after someone else has changed or deleted the stored document. */
-function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDraft: (draft?: Draft) => void }) {
+function DocumentClash({
+  draft,
+  stored,
+  onDraft,
+}: {
+  draft: Draft;
+  stored?: Stored;
+  onDraft: (draft?: Draft) => void;
+}) {
   /** Makes `text` a draft of the version that is stored now, so that saving it replaces that version. */
   const rebased = (text: string) =>
     onDraft({ text, base: stored?.text ?? "", vector: stored ? metadata(stored.head, "@change-vector") : "" });
@@ -114,26 +122,14 @@ function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDr
     [draft, stored],
   );
   return (
-    <section class="stack clash" aria-label="Concurrent change">
-      <div class="bar">
-        <strong class="grow">Someone else has {stored ? "changed" : "deleted"} this document.</strong>
-        {merge && (
-          <button type="button" class="primary" onClick={() => rebased(merge.text)}>
-            Merge both changes
-          </button>
-        )}
-        <button type="button" onClick={() => rebased(draft.text)}>
-          Keep mine
-        </button>
-        <button type="button" onClick={() => onDraft()}>
-          Discard mine
-        </button>
-      </div>
-      {merge?.clashes.length ? (
-        <p>You both changed {merge.clashes.join(", ")}. A merge keeps your value there.</p>
-      ) : null}
-      {stored && <Diff before={stored.text} after={draft.text} titles={["Stored now", "Your version"]} />}
-    </section>
+    <Clash
+      noun="document"
+      stored={stored?.text}
+      mine={draft.text}
+      merge={merge && { clashes: merge.clashes, apply: () => rebased(merge.text) }}
+      onKeep={() => rebased(draft.text)}
+      onDiscard={() => onDraft()}
+    />
   );
 }
 
@@ -218,6 +214,7 @@ function Existing({ database, id }: { database: string; id: string }) {
             kind="danger"
             needs="write"
             title={`Delete the document ${id}?`}
+            done="The document was deleted."
             call={{ method: "DELETE", path, headers: { "If-Match": `"${vector}"` } }}
             onDone={() => leave(linkWithin("databases/documents", { collection }))}
           >
@@ -254,7 +251,7 @@ function Existing({ database, id }: { database: string; id: string }) {
           isClash && saving.status === 409 ? "Not saved: the document has changed since you opened it." : saving.error
         }
       />
-      {isClash && <Clash draft={draft!} stored={stored} onDraft={replace} />}
+      {isClash && <DocumentClash draft={draft!} stored={stored} onDraft={replace} />}
       {answer.status === 409 && (
         <p class="note">
           This document is in conflict. <a href={linkWithin("databases/conflicts", { id })}>Resolve the conflict</a>

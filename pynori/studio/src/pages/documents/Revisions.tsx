@@ -1,54 +1,60 @@
 // Shows, compares and restores a document's revisions, and lists the deleted documents that have revisions.
-import { useMemo } from "preact/hooks";
-import { dateOf } from "../../format";
+import { useState } from "preact/hooks";
 import { type JsonObject, metadata } from "../../json";
 import { Action } from "../../parts/Action";
 import { chosenTab, Empty, Heading, Moment, Pager, Pending, Tabs, Vector } from "../../parts/basics";
 import { Diff } from "../../parts/Diff";
 import { Editor } from "../../parts/heavy";
 import { List } from "../../parts/List";
-import { go, linkWith, linkWithin, paging, route } from "../../route";
+import { linkWith, linkWithin, paging, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
+import { carriedLines } from "./carried";
 import type { TabProps } from "./Document";
-import { editable, resultsOf } from "./stored";
+import {
+  isDeletion,
+  NO_VERSION,
+  RevertDialog,
+  usePresentVersion,
+  useRevisions,
+  type Version,
+  vectorOf,
+} from "./Revert";
 
 const PAGE_SIZE = 50;
 const COMPARISONS = ["Its changes", "Compared with now", "Whole revision"];
 
-const vectorOf = (head: JsonObject) => metadata(head, "@change-vector");
-const isDeletion = (head: JsonObject) => metadata(head, "@flags").includes("DeleteRevision");
+const comparedText = ({ text, carried }: Version) => text + carriedLines(carried);
 
 /**
  * Shows a revision compared with the one before it, compared with the present document, or whole. `head` and `earlier`
  * hold only the metadata of the two revisions.
  */
-function Comparison({ database, stored, head, earlier }: TabProps & { head: JsonObject; earlier?: JsonObject }) {
-  const heads = [head, earlier].filter((revision) => revision !== undefined);
-  const answer = useAnswer<string>({
-    path: databasePath(database, "revisions", { changeVector: heads.map(vectorOf) }),
-    as: "text",
-  });
-  const [text, before = ""] = useMemo(
-    () =>
-      resultsOf(answer.value ?? "{}").map((result, index) =>
-        result === "null" || isDeletion(heads[index]) ? "" : editable(result),
-      ),
-    [answer.value],
-  );
+function Comparison({ head, earlier, ...props }: TabProps & { head: JsonObject; earlier?: JsonObject }) {
+  const { answer, versions } = useRevisions(props.database, earlier ? [head, earlier] : [head]);
+  const present = usePresentVersion(props);
   const way = chosenTab(COMPARISONS, "compare");
+  function content() {
+    if (!versions) return <Pending answer={answer} />;
+    const [text, before] = [versions[0], versions[1] ?? NO_VERSION].map(comparedText);
+    if (way === "Its changes")
+      return <Diff before={before} after={text} titles={["The revision before", "This revision"]} />;
+    if (way === "Whole revision") {
+      const carried = carriedLines(versions[0].carried).trim();
+      return (
+        <>
+          <Editor label="Revision" language="json" value={versions[0].text} />
+          {carried && <pre class="note">{carried}</pre>}
+        </>
+      );
+    }
+    if (!present.version) return <Pending answer={present.answer} />;
+    return <Diff before={text} after={comparedText(present.version)} titles={["This revision", "The document now"]} />;
+  }
   return (
     <div class="stack">
       <Tabs names={COMPARISONS} argument="compare" label="Comparison" keepsPage />
-      {!answer.value ? (
-        <Pending answer={answer} />
-      ) : way === COMPARISONS[0] ? (
-        <Diff before={before} after={text} titles={["The revision before", "This revision"]} />
-      ) : way === COMPARISONS[1] ? (
-        <Diff before={text} after={stored?.text ?? ""} titles={["This revision", "The document now"]} />
-      ) : (
-        <Editor label="Revision" language="json" value={text} />
-      )}
+      {content()}
     </div>
   );
 }
@@ -63,6 +69,7 @@ export function Revisions(props: TabProps) {
     metadataOnly: true,
   });
   const answer = useAnswer<{ Results: JsonObject[] }>({ path }, undefined, stored);
+  const [reverted, setReverted] = useState<JsonObject>();
   const heads = answer.value?.Results;
   if (!heads) return <Pending answer={answer} />;
   const index = Math.max(
@@ -73,6 +80,7 @@ export function Revisions(props: TabProps) {
     <div>
       <Action
         label="Keep a revision now"
+        done="The present version is kept as a revision."
         needs="write"
         call={{
           path: databasePath(database, "bulk_docs"),
@@ -87,19 +95,11 @@ export function Revisions(props: TabProps) {
     ) : stored && vectorOf(head) === vectorOf(stored.head) ? (
       <span class="badge plain">current</span>
     ) : (
-      <Action
-        label="Revert"
-        needs="write"
-        title={`Revert ${id} to its revision of ${dateOf(metadata(head, "@last-modified")).toLocaleString()}?`}
-        call={{
-          path: databasePath(database, "revisions/revert/docs"),
-          body: { IdToChangeVector: { [id]: vectorOf(head) } },
-        }}
-        onDone={() => go(linkWithin("databases/edit", { id }))}
-        done="The document is reverted."
-      >
-        <p>The content of this revision replaces that of the document.</p>
-      </Action>
+      may("write") && (
+        <button type="button" onClick={() => setReverted(head)}>
+          Revert
+        </button>
+      )
     );
   if (!heads.length) {
     const settings = may("admin") ? (
@@ -138,6 +138,7 @@ export function Revisions(props: TabProps) {
         {keep}
       </div>
       <Comparison {...props} head={heads[index]} earlier={heads[index + 1]} />
+      {reverted && <RevertDialog {...props} head={reverted} onClose={() => setReverted(undefined)} />}
     </div>
   );
 }

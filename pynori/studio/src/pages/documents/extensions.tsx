@@ -7,20 +7,15 @@ import { Empty, Pending, Problem } from "../../parts/basics";
 import { FileDrop } from "../../parts/FileDrop";
 import { List } from "../../parts/List";
 import { perform } from "../../parts/performing";
+import { IS_NEW } from "../../parts/storedDefinition";
 import { linkWith, route } from "../../route";
 import { databasePath, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
+import type { Attachment } from "./carried";
 import type { TabProps } from "./Document";
 
 const TEXT_PREVIEW_SIZE_BYTES = 65_536;
 const POLL_MS = 3_000;
-
-interface Attachment {
-  Name: string;
-  ContentType: string;
-  Size: number;
-  Hash: string;
-}
 
 const MEDIA = { img: /^image\/|\.(png|jpe?g|gif|webp|avif|bmp)$/i, audio: /^audio\//i, video: /^video\//i };
 
@@ -79,12 +74,14 @@ export function Attachments({ database, id, stored }: TabProps) {
       const isTaken = attachments.some((attachment) => attachment.Name.toLowerCase() === file.name.toLowerCase());
       if (isTaken && !confirm(`Replace the attachment ${file.name} of ${id}?`)) continue;
       setState({ sending: file.name });
-      const { error } = await perform(
+      const { error, status } = await perform(
         "Attach",
-        { method: "PUT", path: pathOf(file.name, file.type), body: file },
+        { method: "PUT", path: pathOf(file.name, file.type), body: file, headers: isTaken ? undefined : IS_NEW },
         `${file.name} is attached.`,
       );
-      setState({ error });
+      setState({
+        error: status === 412 ? `Not attached: someone else has just attached a file named ${file.name}.` : error,
+      });
       if (error) return;
     }
   }
@@ -98,6 +95,7 @@ export function Attachments({ database, id, stored }: TabProps) {
         kind="danger"
         needs="write"
         title={`Delete the attachment ${Name} of ${id}?`}
+        done="The attachment was deleted."
         call={{ method: "DELETE", path: pathOf(Name) }}
       />
     </>
@@ -174,6 +172,7 @@ export function Counters({ database, id, stored }: TabProps) {
         label="Increment"
         needs="write"
         title={`Increment ${name}`}
+        done="The counter was changed."
         fields={[amount]}
         call={({ delta }) => increment(name, delta)}
       />
@@ -182,6 +181,7 @@ export function Counters({ database, id, stored }: TabProps) {
         kind="danger"
         needs="write"
         title={`Delete the counter ${name} of ${id}?`}
+        done="The counter was deleted."
         call={change("Delete", name)}
       />
     </>
@@ -212,6 +212,7 @@ export function Counters({ database, id, stored }: TabProps) {
           label="New counter"
           needs="write"
           submit="Create"
+          done="The counter was saved."
           fields={[{ name: "name", label: "Name", required: true }, amount]}
           call={({ name, delta }) => increment(name, delta)}
         />

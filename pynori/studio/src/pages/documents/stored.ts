@@ -1,5 +1,6 @@
 // Turns stored documents into text for the editor, validates that text, and merges several versions of it.
 import { itemsOf, jsonProblem, membersOf, objectOf, pretty } from "../../jsonText";
+import { type Merge, mergeTexts } from "../../merging";
 
 const SET_BY_SERVER = [
   "@id",
@@ -36,52 +37,8 @@ export function requireJsonObject(text: string): string {
   return text;
 }
 
-export interface Merge {
-  text: string;
-  /** The paths at which the versions contradict each other. The first version's value was taken. */
-  clashes: string[];
-}
-
-/**
- * Joins versions of a document member by member. With the `base` from which they came, a change wins over no change.
- * Without it, every member is kept, and arrays are united.
- */
+/** Merges versions of a document, and indents the result for the editor. */
 export function mergeVersions(versions: string[], base?: string): Merge {
-  const clashes: string[] = [];
-  /** Merges the texts of one value. `before` is its text in the base, and undefined stands for a missing member. */
-  function join(texts: (string | undefined)[], before: string | undefined, path: string): string | undefined {
-    const changed = [...new Set(texts.filter((text) => text !== before))];
-    if (changed.length < 2) return changed.length ? changed[0] : before;
-    if (changed.every((version) => version?.[0] === "{")) {
-      const [all, earlier] = [
-        changed.map((version) => membersOf(version)),
-        membersOf(before?.[0] === "{" ? before : undefined),
-      ];
-      return objectOf(
-        [...new Set(all.flatMap((members) => [...members.keys()]))].flatMap((name): [string, string][] => {
-          const text = join(
-            all.map((members) => members.get(name)),
-            earlier.get(name),
-            path ? `${path}.${name}` : name,
-          );
-          return text === undefined ? [] : [[name, text]];
-        }),
-      );
-    }
-    clashes.push(path);
-    if (base !== undefined || !changed.every((version) => version?.[0] === "[")) return changed[0];
-    // Arrays are united: the items of the first one, and then those of the others that it lacks.
-    const first = itemsOf(changed[0]!);
-    const known = new Set(first);
-    return `[${[
-      ...first,
-      ...new Set(
-        changed
-          .slice(1)
-          .flatMap((version) => itemsOf(version!))
-          .filter((item) => !known.has(item)),
-      ),
-    ]}]`;
-  }
-  return { text: editable(join(versions.map(pretty), base && pretty(base), "") ?? "{}"), clashes };
+  const { text, clashes } = mergeTexts(versions, { base });
+  return { text: editable(text), clashes };
 }

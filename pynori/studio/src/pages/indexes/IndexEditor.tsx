@@ -2,14 +2,16 @@
 import { useContext, useRef, useState } from "preact/hooks";
 import type { JsonObject } from "../../json";
 import { Heading, KnownCollections, Pending, useFirstCollection } from "../../parts/basics";
+import { DefinitionForm } from "../../parts/DefinitionForm";
+import { useDefinitionDraft } from "../../parts/definitionDraft";
 import { Loaded } from "../../parts/display";
-import { useDraft, useKept, withItem } from "../../parts/draft";
+import { withItem } from "../../parts/draft";
 import { Field } from "../../parts/Field";
-import { Form } from "../../parts/Form";
 import { Editor } from "../../parts/heavy";
+import { IS_NEW } from "../../parts/storedDefinition";
 import { useTest } from "../../parts/Test";
 import { leave, linkWithin, route } from "../../route";
-import { databasePath, post, useAnswer } from "../../server";
+import { type Call, databasePath, post, useAnswer } from "../../server";
 import { may } from "../../session";
 import { listing } from "../documents/pagesOf";
 import { type Trial, TrialView } from "./TrialView";
@@ -23,7 +25,7 @@ interface Options {
 
 interface Definition {
   Name: string;
-  State?: string;
+  LockMode?: string;
   Maps: string[];
   Reduce?: string | null;
   OutputReduceToCollection?: string | null;
@@ -31,6 +33,7 @@ interface Definition {
 }
 
 type FieldRow = Options & { name: string };
+type Draft = Omit<Definition, "Fields"> & { Fields: FieldRow[] };
 
 const INDEXING = [
   ["", "Default"],
@@ -116,29 +119,50 @@ function FieldOptions({ rows, onChange }: { rows: FieldRow[]; onChange: (rows: F
   });
 }
 
-/** Shows the form of a definition beside the result of its test. `stored` is absent for a new index. */
-function DefinitionForm({ database, stored, example }: { database: string; stored?: Definition; example: Example }) {
-  const first: Definition = stored ?? { Name: "", Maps: [mapOf(example)], Fields: {} };
-  const [draft, change] = useDraft({
-    ...first,
-    Fields: Object.entries(first.Fields).map(([name, content]): FieldRow => ({ ...content, name })),
+const toDraft = (definition: Definition): Draft => ({
+  ...definition,
+  Fields: Object.entries(definition.Fields).map(([name, options]) => ({ ...options, name })),
+});
+
+function toDefinition(draft: Draft): Definition {
+  const Fields = Object.fromEntries(draft.Fields.map(({ name, ...options }) => [name.trim(), options]));
+  if (Object.keys(Fields).length < draft.Fields.length) throw new Error("A field has options twice. Remove one row.");
+  return { ...draft, Name: draft.Name.trim(), Reduce: draft.Reduce?.trim() || null, Fields };
+}
+
+const isLocked = (definition?: Definition) => Boolean(definition?.LockMode?.startsWith("Locked"));
+
+const isNamedLike = (definition: { Name: string }, stored?: Definition) =>
+  definition.Name.trim().toLowerCase() === stored?.Name.toLowerCase();
+
+/** Builds the request that deploys a definition. One with another name than `stored` is a new index, without a lock. */
+function deployment(database: string, definition: Definition, stored?: Definition): Call {
+  const path = databasePath(database, may("admin") ? "admin/indexes" : "indexes");
+  if (!isNamedLike(definition, stored)) {
+    return { method: "PUT", path, headers: IS_NEW, body: { Indexes: [{ ...definition, LockMode: "Unlock" }] } };
+  }
+  // The server would report success for an index whose lock ignores changes.
+  if (isLocked(stored)) throw new Error("Not saved: the index is locked. Unlock it, or save it under another name.");
+  return { method: "PUT", path, body: { Indexes: [definition] } };
+}
+
+/** Shows the form of a definition beside the result of its test. `name` is absent for a new index. */
+function IndexForm({ database, name, example }: { database: string; name?: string; example: Example }) {
+  const editing = useDefinitionDraft<Definition, Draft>({
+    noun: "index",
+    source: name ? { database, kind: "index", name } : undefined,
+    toDraft: (definition) => toDraft(definition ?? { Name: "", Maps: [mapOf(example)], Fields: {} }),
+    toDefinition,
+    call: (definition, stored) => deployment(database, definition, stored),
   });
+  const { draft, change, current: stored } = editing;
   const [id, setId] = useState("");
-  const taken = useAnswer<{ Results: string[] }>({ path: databasePath(database, "indexes", { namesOnly: true }) }).value
-    ?.Results;
   const { Maps: maps, Reduce: reduce } = draft;
   const Name = draft.Name.trim();
-  const isNew = Name.toLowerCase() !== stored?.Name.toLowerCase();
-  const definition = {
-    ...draft,
-    Name,
-    Reduce: reduce?.trim() || null,
-    Fields: Object.fromEntries(draft.Fields.map(({ name, ...options }) => [name.trim(), options])),
-    State: draft.State === "Disabled" ? "Disabled" : "Normal", // the server reports the state of the running index
-  };
+  const isNew = !isNamedLike(draft, stored);
   const test = useTest<Trial>("Test", () =>
     post(databasePath(database, "indexes/try", { id: id.trim() || undefined }), {
-      ...definition,
+      ...editing.definition(),
       Name: Name || "Test",
     }),
   );
@@ -148,24 +172,24 @@ function DefinitionForm({ database, stored, example }: { database: string; store
       Reduce: reduceOf(example),
       Maps: maps.map((map) => (map === mapOf(example) ? mapOf(example, ", Count: 1") : map)),
     });
-  function save() {
-    if (isNew && taken?.some((takenName) => takenName.toLowerCase() === Name.toLowerCase()))
-      throw new Error(`The index ${Name} already exists. Choose another name, or edit that index.`);
-    return {
-      method: "PUT",
-      path: databasePath(database, may("admin") ? "admin/indexes" : "indexes"),
-      body: { Indexes: [definition] },
-    };
-  }
   return (
     <div class="columns trial">
-      <Form
-        label="Save"
-        call={save}
+      <DefinitionForm
+        editing={editing}
         done={`The index ${Name} was saved.`}
         buttons={test.button}
         onDone={() => leave(linkWithin("databases/indexes", { name: Name }))}
+        onCancel={() => leave(linkWithin("databases/indexes", { name }))}
       >
+        {isLocked(stored) && !isNew && (
+          <p class="error">
+            This index is locked, so changes cannot be saved. Unlock it on{" "}
+            <a href={linkWithin("databases/indexes", { name })} target="_blank" rel="noreferrer">
+              its page
+            </a>
+            , or give it another name.
+          </p>
+        )}
         <Field
           label="Name"
           required
@@ -240,7 +264,7 @@ function DefinitionForm({ database, stored, example }: { database: string; store
           <span class="grow" />
           <Field label="Test with the document" placeholder="the first 100" value={id} onChange={setId} />
         </div>
-      </Form>
+      </DefinitionForm>
       {test.answer && (
         <div class="stack" tabIndex={0}>
           <h2>Test</h2>
@@ -253,21 +277,11 @@ function DefinitionForm({ database, stored, example }: { database: string; store
 
 export function IndexEditor({ database }: { database: string }) {
   const { name } = route.value.given;
-  const answer = useAnswer<{ Results: Definition[] }>(
-    name ? { path: databasePath(database, "indexes", { name }) } : undefined,
-  );
   const example = useExample(database);
-  const stored = useKept(answer.value?.Results[0], name);
   return (
     <>
       <Heading title={name ? `Edit ${name}` : "New index"} />
-      {name && !stored ? (
-        <Pending answer={answer.status === 404 ? { error: `There is no index named ${name}.` } : answer} />
-      ) : example ? (
-        <DefinitionForm key={name} database={database} stored={stored} example={example} />
-      ) : (
-        <Pending answer={{}} />
-      )}
+      {example ? <IndexForm key={name} database={database} name={name} example={example} /> : <Pending answer={{}} />}
     </>
   );
 }

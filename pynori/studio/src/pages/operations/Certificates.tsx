@@ -1,8 +1,11 @@
 // Client certificates: their rights and their expiry; generate, upload, edit and delete them.
+import { useState } from "preact/hooks";
 import { dateOf } from "../../format";
-import { parseCount, splitList } from "../../formValues";
+import { checkbox, joinList, parseCount, splitList } from "../../formValues";
 import { Action } from "../../parts/Action";
 import { download, Empty, Moment } from "../../parts/basics";
+import { DefinitionFields } from "../../parts/DefinitionForm";
+import { Dialog } from "../../parts/Dialog";
 import { Badge, Loaded } from "../../parts/display";
 import type { FieldSpec, Values } from "../../parts/Field";
 import { List } from "../../parts/List";
@@ -23,24 +26,28 @@ const CLEARANCES: Record<string, string> = {
   ClusterNode: "Cluster node",
 };
 
-interface Certificate {
+interface Rights {
   Name: string;
-  Thumbprint: string;
   SecurityClearance: string;
   Permissions: Record<string, string>;
+  Disabled?: boolean;
+}
+
+interface Certificate extends Rights {
+  Thumbprint: string;
   NotAfter: string;
-  Disabled: boolean;
 }
 
 /** Returns the form fields for a certificate's name, its clearance and the databases that it may access. */
-function rightsFields(stored?: Certificate): FieldSpec[] {
+function rightsFields(stored?: Rights): FieldSpec[] {
   // Only a cluster administrator may grant that clearance. The clearance of a cluster node is never offered.
   const offered = Object.entries(CLEARANCES).slice(0, may("clusterAdmin") ? 3 : 2);
   const held = (access: string) =>
-    Object.entries(stored?.Permissions ?? {})
-      .filter(([, granted]) => granted === access)
-      .map(([name]) => name)
-      .join(", ");
+    joinList(
+      Object.entries(stored?.Permissions ?? {})
+        .filter(([, granted]) => granted === access)
+        .map(([name]) => name),
+    );
   return [
     { name: "Name", label: "Name", value: stored?.Name, required: true },
     {
@@ -74,28 +81,40 @@ function generate(values: Values) {
   };
 }
 
-function Buttons({ certificate }: { certificate: Certificate }) {
+function RightsDialog({ certificate, onClose }: { certificate: Certificate; onClose: () => void }) {
+  const { Name, Thumbprint } = certificate;
+  return (
+    <Dialog title={`Edit ${Name}`} onClose={onClose}>
+      <DefinitionFields<Rights>
+        noun="certificate"
+        source={{ kind: "certificate", name: Thumbprint }}
+        fields={(rights) => [
+          ...rightsFields(rights),
+          { name: "Disabled", label: "Disabled", ...checkbox(rights?.Disabled) },
+        ]}
+        toDefinition={(values) => ({ ...rightsOf(values), Disabled: Boolean(values.Disabled) })}
+        call={(rights) => post("admin/certificates/edit", { ...rights, Thumbprint })}
+        done="The certificate was saved."
+        onDone={onClose}
+      />
+    </Dialog>
+  );
+}
+
+function Buttons({ certificate, onEdit }: { certificate: Certificate; onEdit: () => void }) {
   const { Name: name, Thumbprint, SecurityClearance: clearance } = certificate;
   if (clearance === "ClusterNode" || (clearance === "ClusterAdmin" && !may("clusterAdmin"))) return null;
   return (
     <>
-      <Action
-        label="Edit"
-        title={`Edit ${name}`}
-        submit="Save"
-        call={(values) =>
-          post("admin/certificates/edit", { ...rightsOf(values), Thumbprint, Disabled: Boolean(values.Disabled) })
-        }
-        fields={[
-          ...rightsFields(certificate),
-          { name: "Disabled", label: "Disabled", type: "checkbox", value: certificate.Disabled ? "true" : "" },
-        ]}
-      />
+      <button type="button" onClick={onEdit}>
+        Edit
+      </button>
       <Action
         label="Delete"
         kind="danger"
         title={`Delete the certificate ${name}?`}
         typeToConfirm={name}
+        done="The certificate was deleted."
         call={{ method: "DELETE", path: pathOf("admin/certificates", { thumbprint: Thumbprint }) }}
       >
         <p>
@@ -111,6 +130,7 @@ export function Certificates() {
   const answer = useAnswer<{ Results: Certificate[]; LoadedServerCert?: string }>({
     path: pathOf("admin/certificates", { metadataOnly: true }),
   });
+  const [edited, setEdited] = useState<Certificate>();
   function expiry({ NotAfter: end }: Certificate) {
     const days = (dateOf(end).getTime() - Date.now()) / DAY_MS;
     return (
@@ -142,6 +162,7 @@ export function Certificates() {
               <Action
                 label="Register"
                 title="Register a client certificate"
+                done="The certificate was registered."
                 fields={[
                   ...rightsFields(),
                   {
@@ -190,19 +211,24 @@ export function Certificates() {
                   ),
                 },
                 { title: "Expires", sort: (certificate) => certificate.NotAfter, cell: expiry },
-                { title: "Actions", kind: "actions", cell: (certificate) => <Buttons certificate={certificate} /> },
+                {
+                  title: "Actions",
+                  kind: "actions",
+                  cell: (certificate) => <Buttons certificate={certificate} onEdit={() => setEdited(certificate)} />,
+                },
               ]}
             >
               <Empty title="No client certificate is registered">
                 <p>Generate one for each application and person.</p>
               </Empty>
             </List>
+            {edited && <RightsDialog certificate={edited} onClose={() => setEdited(undefined)} />}
           </>
         ) : (
           <Empty title="This server does not use certificates">
             <p>
-              Everyone who reaches its address may do everything. <code>pynori cert init</code> creates the certificates
-              of a secured server.
+              Everyone who reaches its address may do everything. <code>pynori certificate create</code> creates the
+              certificates of a secured server.
             </p>
           </Empty>
         )

@@ -1,15 +1,15 @@
 // The editor of a backup task: destinations, schedule and retention. And a backup without a task.
 import { useState } from "preact/hooks";
-import { formatTimespan, parseCount, parseTimespan } from "../../formValues";
+import { checkbox, formatOptionalTimespan, parseCount, parseTimespan } from "../../formValues";
 import { Dialog } from "../../parts/Dialog";
-import { useDraft } from "../../parts/draft";
+import { useDefinitionDraft } from "../../parts/definitionDraft";
 import { Field } from "../../parts/Field";
 import { Form } from "../../parts/Form";
 import { Operation, type Started } from "../../parts/Operation";
 import { databasePath, post } from "../../server";
 import { may } from "../../session";
 import { DestinationFields, type Destinations } from "./destination";
-import type { Common, EditorProps } from "./kinds";
+import { type Common, type EditorProps, taskOptions } from "./kinds";
 import { Schedule } from "./Schedule";
 import { TaskFrame, useGroup } from "./TaskFrame";
 
@@ -40,37 +40,43 @@ export const newBackup = (): Backup => ({
   RetentionPolicy: { MinimumBackupAgeToKeep: "14.00:00:00" },
 });
 
-/**
- * Holds the draft of a backup or snapshot schedule, and returns the form `fields` that all of them share. `made`
- * returns the definition to save, or throws an Error if the input is invalid.
- */
-export function useBackup<Definition extends Backup>(
-  first: Definition,
-  options: { testPath: string; isEncrypted?: boolean; isOnlyFull?: boolean },
-) {
-  const policy = first.RetentionPolicy?.Disabled ? undefined : first.RetentionPolicy;
-  const [draft, change] = useDraft<Backup>(first);
-  // The retention is held as typed text, and parsed only when the definition is saved.
-  const [kept, keep] = useDraft({
-    age: formatTimespan(policy?.MinimumBackupAgeToKeep),
-    count: String(policy?.MinimumBackupCountToKeep || ""),
-  });
-  function made() {
-    const [age, count] = [
-      parseTimespan("The time to keep backups", kept.age),
-      parseCount("The number of backups", kept.count),
-    ];
-    return {
-      ...draft,
-      RetentionPolicy: {
-        ...draft.RetentionPolicy,
-        Disabled: !age && !count,
-        MinimumBackupAgeToKeep: age,
-        MinimumBackupCountToKeep: count,
-      },
-    } as Definition;
-  }
-  const fields = (
+/** The retention is held as typed text, and parsed only when the definition is saved. */
+export type BackupDraft = Backup & { retention: { isOn: boolean; age: string; count: string } };
+
+export function backupDraft(backup = newBackup()): BackupDraft {
+  const policy = backup.RetentionPolicy;
+  const age = formatOptionalTimespan(policy?.MinimumBackupAgeToKeep);
+  const count = String(policy?.MinimumBackupCountToKeep || "");
+  return { ...backup, retention: { isOn: !policy?.Disabled && Boolean(age || count), age, count } };
+}
+
+export function backupDefinition({ retention, ...backup }: BackupDraft): Backup {
+  const age = parseTimespan("The time to keep backups", retention.age);
+  const count = parseCount("The number of backups", retention.count);
+  return {
+    ...backup,
+    RetentionPolicy: {
+      ...backup.RetentionPolicy,
+      Disabled: !retention.isOn || (!age && !count),
+      MinimumBackupAgeToKeep: age,
+      MinimumBackupCountToKeep: count,
+    },
+  };
+}
+
+interface FieldsProps {
+  draft: BackupDraft;
+  change: (changed: Partial<BackupDraft>) => void;
+  testPath: string;
+  isEncrypted?: boolean;
+  isOnlyFull?: boolean;
+}
+
+/** Shows the fields that backup tasks and snapshot schedules share. */
+export function BackupFields({ draft, change, ...options }: FieldsProps) {
+  const kept = draft.retention;
+  const keep = (changed: Partial<typeof kept>) => change({ retention: { ...kept, isOn: true, ...changed } });
+  return (
     <>
       <DestinationFields draft={draft} change={change} {...options} />
       <Schedule
@@ -85,6 +91,7 @@ export function useBackup<Definition extends Backup>(
           onChange={(value) => change({ IncrementalBackupFrequency: value })}
         />
       )}
+      <Field label="Delete old backups" {...checkbox(kept.isOn)} onChange={(value) => keep({ isOn: Boolean(value) })} />
       <div class="columns">
         <Field
           label="Keep backups for"
@@ -111,7 +118,6 @@ export function useBackup<Definition extends Backup>(
       </div>
     </>
   );
-  return { draft, change, made, fields };
 }
 
 /** Returns the options of `DestinationFields` for a database. */
@@ -122,8 +128,16 @@ function useTarget(database: string) {
   };
 }
 
-export function BackupEditor({ stored, ...props }: EditorProps<Backup>) {
-  const { draft, change, made, fields } = useBackup(stored ?? newBackup(), useTarget(props.database));
+export function BackupEditor(props: EditorProps) {
+  const editing = useDefinitionDraft({
+    ...taskOptions(props),
+    toDraft: backupDraft,
+    toDefinition: backupDefinition,
+    call: (backup: Backup, stored?: Backup) =>
+      post(databasePath(props.database, "admin/periodic-backup"), { ...backup, TaskId: stored?.TaskId }),
+  });
+  const target = useTarget(props.database);
+  const stored = editing.opened;
   if (
     !may("operator") &&
     (stored?.S3Settings || stored?.BackupEncryptionSettings?.EncryptionMode === "UseProvidedKey")
@@ -131,13 +145,8 @@ export function BackupEditor({ stored, ...props }: EditorProps<Backup>) {
     return <p class="note">This task has keys that your certificate may not read, so only an operator can edit it.</p>;
   }
   return (
-    <TaskFrame
-      {...props}
-      draft={draft}
-      change={change}
-      call={() => post(databasePath(props.database, "admin/periodic-backup"), made())}
-    >
-      {fields}
+    <TaskFrame {...props} editing={editing}>
+      <BackupFields draft={editing.draft} change={editing.change} {...target} />
     </TaskFrame>
   );
 }

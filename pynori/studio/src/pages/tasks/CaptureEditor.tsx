@@ -1,14 +1,16 @@
 // The editor of change data capture: tables are picked from the source, and their mapping is then edited as JSON.
+
+import { useState } from "preact/hooks";
 import type { Json } from "../../json";
 import { Problem } from "../../parts/basics";
+import { useDefinitionDraft } from "../../parts/definitionDraft";
 import { Loaded } from "../../parts/display";
-import { useDraft } from "../../parts/draft";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { List } from "../../parts/List";
 import { useTest } from "../../parts/Test";
 import { databasePath, post } from "../../server";
-import type { Common, EditorProps } from "./kinds";
+import { type Common, type EditorProps, taskOptions } from "./kinds";
 import { TaskFrame } from "./TaskFrame";
 
 const TEST_ROWS = 3;
@@ -51,15 +53,22 @@ function tablesOf(text: string): Named[] {
   throw new Error("The tables must be a JSON array.");
 }
 
-export function CaptureEditor({ stored, ...props }: EditorProps<Common & { Tables: Named[] }>) {
-  const [{ text, error, ...draft }, change] = useDraft({
-    Name: "",
-    ...stored,
-    text: JSON.stringify(stored?.Tables ?? [], null, 2),
-    error: "",
+type Sink = Common & { Tables: Named[] };
+
+export function CaptureEditor(props: EditorProps) {
+  const editing = useDefinitionDraft<Sink, Common & { text: string }>({
+    ...taskOptions(props),
+    toDraft: (sink) => ({ Name: "", ...sink, text: JSON.stringify(sink?.Tables ?? [], null, 2) }),
+    toDefinition: ({ text, ...sink }) => ({ ...sink, Tables: tablesOf(text) }),
+    call: (sink, stored) => ({
+      method: "PUT",
+      path: databasePath(props.database, "admin/cdc-sink", { id: stored?.TaskId }),
+      body: sink,
+    }),
   });
-  const { ConnectionStringName = "" } = draft;
-  const task = () => ({ ...draft, Tables: tablesOf(text) });
+  const { change, definition: task } = editing;
+  const { ConnectionStringName = "", text } = editing.draft;
+  const [error, setError] = useState<string>();
   const ask = (path: string, body: object) =>
     post(databasePath(props.database, `admin/cdc-sink/${path}`), { ConnectionStringName, ...body });
   const schema = useTest<{ Tables: SourceTable[]; Errors: string[] }>("List the source's tables", () =>
@@ -77,22 +86,16 @@ export function CaptureEditor({ stored, ...props }: EditorProps<Common & { Table
   });
   function add(table: SourceTable) {
     try {
-      change({ text: JSON.stringify([...tablesOf(text), mappingOf(table)], null, 2), error: "" });
+      change({ text: JSON.stringify([...tablesOf(text), mappingOf(table)], null, 2) });
+      setError(undefined);
     } catch (thrown) {
-      change({ error: (thrown as Error).message });
+      setError((thrown as Error).message);
     }
   }
-  const call = () => ({
-    method: "PUT",
-    path: databasePath(props.database, "admin/cdc-sink", { id: draft.TaskId }),
-    body: task(),
-  });
   return (
     <TaskFrame
       {...props}
-      draft={draft}
-      change={change}
-      call={call}
+      editing={editing}
       buttons={
         <>
           {check.button}

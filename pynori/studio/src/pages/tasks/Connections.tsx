@@ -1,12 +1,14 @@
 // Connection strings: their list, and the dialog that creates, changes and tests one. The list shows no secrets.
-import { useRef, useState } from "preact/hooks";
-import { splitList } from "../../formValues";
+import { useState } from "preact/hooks";
+import { joinList, splitList } from "../../formValues";
 import { Action } from "../../parts/Action";
 import { Empty, Problem } from "../../parts/basics";
+import { DefinitionForm, Fields } from "../../parts/DefinitionForm";
 import { Dialog } from "../../parts/Dialog";
+import { useDefinitionDraft } from "../../parts/definitionDraft";
 import { Loaded } from "../../parts/display";
 import { Field, type FieldSpec, type Values } from "../../parts/Field";
-import { Form } from "../../parts/Form";
+import { valuesOf } from "../../parts/Form";
 import { List } from "../../parts/List";
 import { useTest } from "../../parts/Test";
 import { databasePath, post, useAnswer } from "../../server";
@@ -72,7 +74,7 @@ const TARGETS: Target[] = [
     type: "Raven",
     fields: (stored) => [
       {
-        ...one("URLs", stored?.TopologyDiscoveryUrls?.join(", "), "http://10.0.1.1:8080"),
+        ...one("URLs", joinList(stored?.TopologyDiscoveryUrls), "http://10.0.1.1:8080"),
         hint: "Of one or more nodes, separated by commas.",
       },
       { name: "database", label: "Database", value: stored?.Database, required: true },
@@ -186,67 +188,66 @@ export function useConnectionTest(database: string, connection: () => Partial<Co
   return { button, result };
 }
 
-interface Props {
+interface DialogProps {
   database: string;
   /** The type that a new one must have. */
   type?: StringType;
-  stored?: Connection;
-  all: Connection[];
+  /** The one to edit, as the list has it. */
+  listed?: Connection;
   onSaved?: (name: string) => void;
+  onClose: () => void;
 }
 
-function ConnectionDialog({ database, type, stored, all, onSaved, onClose }: Props & { onClose: () => void }) {
-  const targets = stored ? [targetOf(stored)!] : TARGETS.filter((target) => !type || target.type === type);
+const NAME_FIELD: FieldSpec = { name: "name", label: "Name", required: true };
+
+function ConnectionDialog({ database, type, listed, onSaved, onClose }: DialogProps) {
+  const targets = listed ? [targetOf(listed)!] : TARGETS.filter((target) => !type || target.type === type);
   const [title, setTitle] = useState(targets[0].title);
   const target = targets.find((target) => target.title === title)!;
-  // The form owns its values. They are copied here whenever it is drawn, for the test button.
-  const typed = useRef<Values>({});
-  const made = (values: Values) => ({
-    ...stored,
-    Name: stored?.Name ?? values.name.trim(),
-    Type: target.type,
-    ...target.made(values, stored),
+  const specsOf = (connection?: Connection) => [...(listed ? [] : [NAME_FIELD]), ...target.fields(connection)];
+  const editing = useDefinitionDraft<Connection, Values>({
+    noun: "connection string",
+    source: listed && { database, kind: "connection-string", name: `${listed.Type}/${listed.Name}` },
+    toDraft: (connection) => valuesOf(specsOf(connection)),
+    toDefinition: (values, original) => ({
+      ...original,
+      Name: listed?.Name ?? values.name.trim(),
+      Type: target.type,
+      // The draft lacks the fields of a target that was chosen after its first edit.
+      ...target.made({ ...valuesOf(specsOf()), ...values }, original),
+    }),
+    call: (connection) => ({
+      method: "PUT",
+      path: databasePath(database, "admin/connection-strings"),
+      body: connection,
+    }),
   });
-  const test = useConnectionTest(database, () => made(typed.current));
-  function save(values: Values) {
-    const body = made(values);
-    if (!stored && all.some((connection) => connection.Type === body.Type && connection.Name === body.Name))
-      throw new Error(`The connection string ${body.Name} already exists.`);
-    return { method: "PUT", path: databasePath(database, "admin/connection-strings"), body };
+  const test = useConnectionTest(database, editing.definition);
+  function finish() {
+    onSaved?.(editing.definition().Name);
+    onClose();
   }
   return (
-    <Dialog title={stored ? `Edit ${stored.Name}` : "New connection string"} onClose={onClose}>
+    <Dialog title={listed ? `Edit ${listed.Name}` : "New connection string"} onClose={onClose}>
       {targets.length > 1 && (
         <Field label="Target" options={targets.map((target) => target.title)} value={title} onChange={setTitle} />
       )}
-      <Form
-        key={title}
-        label="Save"
-        call={save}
-        done="The connection string was saved."
-        buttons={test.button}
-        fields={[...(stored ? [] : [{ name: "name", label: "Name", required: true }]), ...target.fields(stored)]}
-        onDone={(_, values) => {
-          onSaved?.(made(values).Name);
-          onClose();
-        }}
-      >
-        {(values) => {
-          typed.current = values;
-          return test.result;
-        }}
-      </Form>
+      <DefinitionForm editing={editing} done="The connection string was saved." buttons={test.button} onDone={finish}>
+        <Fields specs={specsOf(editing.opened)} values={editing.draft} onChange={editing.change} />
+        {test.result}
+      </DefinitionForm>
     </Dialog>
   );
 }
 
-export function ConnectionButton(props: Props) {
+/** Shows the button and the dialog for a new connection string. */
+export function ConnectionButton(props: Omit<DialogProps, "onClose">) {
   const [isOpen, setOpen] = useState(false);
-  if (!may("operator") || (props.stored && !targetOf(props.stored))) return null;
+  if (!may("operator")) return null;
   return (
     <>
       <button type="button" onClick={() => setOpen(true)}>
-        {props.stored ? "Edit" : "New connection string"}
+        New connection string
       </button>
       {isOpen && <ConnectionDialog {...props} onClose={() => setOpen(false)} />}
     </>
@@ -254,6 +255,8 @@ export function ConnectionButton(props: Props) {
 }
 
 export function Connections({ database }: { database: string }) {
+  // The dialog is not a part of its row, which disappears if someone else deletes the connection string.
+  const [edited, setEdited] = useState<Connection>();
   /** Describes where a connection string points to, without the credentials that a URL may contain. */
   const place = (connection: Connection) =>
     connection.Database
@@ -282,11 +285,16 @@ export function Connections({ database }: { database: string }) {
                 kind: "actions",
                 cell: (connection) => (
                   <>
-                    <ConnectionButton database={database} stored={connection} all={all} />
+                    {may("operator") && targetOf(connection) && (
+                      <button type="button" onClick={() => setEdited(connection)}>
+                        Edit
+                      </button>
+                    )}
                     <Action
                       label="Delete"
                       kind="danger"
                       title={`Delete the connection string ${connection.Name}?`}
+                      done="The connection string was deleted."
                       call={{
                         method: "DELETE",
                         path: databasePath(database, "admin/connection-strings", {
@@ -305,8 +313,9 @@ export function Connections({ database }: { database: string }) {
             </Empty>
           </List>
           <div class="bar">
-            <ConnectionButton database={database} all={all} />
+            <ConnectionButton database={database} />
           </div>
+          {edited && <ConnectionDialog database={database} listed={edited} onClose={() => setEdited(undefined)} />}
         </>
       )}
     </Loaded>

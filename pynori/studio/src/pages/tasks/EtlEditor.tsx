@@ -1,17 +1,18 @@
 // The editor of the ETL tasks that send documents elsewhere. A test runs one script on one document, and writes nothing.
 import { useState } from "preact/hooks";
-import { splitList } from "../../formValues";
+import { joinList, splitList } from "../../formValues";
 import type { Json } from "../../json";
 import { Problem, useFirstCollection } from "../../parts/basics";
+import { useDefinitionDraft } from "../../parts/definitionDraft";
 import { Loaded } from "../../parts/display";
-import { useDraft, withItem } from "../../parts/draft";
+import { withItem } from "../../parts/draft";
 import { Field } from "../../parts/Field";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { useTest } from "../../parts/Test";
 import { databasePath, post, useAnswer } from "../../server";
 import { useConnections } from "./Connections";
-import { type Common, type EditorProps, KINDS } from "./kinds";
+import { type Common, type EditorProps, KINDS, taskOptions } from "./kinds";
 import { Schedule } from "./Schedule";
 import { TaskFrame } from "./TaskFrame";
 
@@ -49,7 +50,7 @@ function newScript(type: string, collection: string, number: number): Script {
   return {
     Name: `Script ${number}`,
     Collections: [],
-    typed: collection,
+    typed: joinList([collection]),
     Script: `loadTo(${JSON.stringify(collection)}, ${values});`,
   };
 }
@@ -130,42 +131,50 @@ function ScriptEditor({ database, script, isStored, tested, set }: ScriptProps) 
   );
 }
 
-export function EtlEditor({ stored, ...props }: EditorProps<Etl>) {
+type EtlDraft = Omit<Etl, "Transforms"> & { Transforms: Script[] };
+
+const scriptOf = (transform: Transform): Script => ({ ...transform, typed: joinList(transform.Collections) });
+
+export function EtlEditor(props: EditorProps) {
   const { database, type } = props;
   const collection = useFirstCollection();
-  const [draft, change] = useDraft({
-    Name: "",
-    ...(type === "SqlEtl" && { SqlTables: [{ TableName: collection, DocumentIdColumn: "Id" }] }),
-    ...stored,
-    Transforms: stored?.Transforms?.map(
-      (transform): Script => ({ ...transform, typed: transform.Collections?.join(", ") ?? "" }),
-    ) ?? [newScript(type, collection, 1)],
-  });
-  const { Transforms: scripts, SqlTables: tables } = draft;
+  const connections = useConnections(database).value ?? [];
   const EtlType = KINDS[type].stringType!;
-  const BrokerType = useConnections(database).value?.find(
-    (connection) => connection.Type === "Queue" && connection.Name === draft.ConnectionStringName,
-  )?.BrokerType;
-  const task = (Transforms: Transform[]) => ({
-    ...draft,
-    EtlType,
-    Transforms,
-    ...(EtlType === "Queue" && BrokerType && { BrokerType }),
+
+  /** Adds to a definition the fields that follow from its type and its connection string. */
+  function complete(task: Etl) {
+    const queue = connections.find(({ Type, Name }) => Type === "Queue" && Name === task.ConnectionStringName);
+    return { ...task, EtlType, ...(EtlType === "Queue" && queue && { BrokerType: queue.BrokerType }) };
+  }
+
+  const editing = useDefinitionDraft<Etl, EtlDraft>({
+    ...taskOptions(props),
+    toDraft: (task) => ({
+      Name: "",
+      ...(type === "SqlEtl" && { SqlTables: [{ TableName: collection, DocumentIdColumn: "Id" }] }),
+      ...task,
+      Transforms: task ? (task.Transforms ?? []).map(scriptOf) : [newScript(type, collection, 1)],
+    }),
+    toDefinition: (draft) => ({ ...draft, Transforms: draft.Transforms.map(transformOf) }),
+    call(task, stored, draft) {
+      const reset = draft.Transforms.filter((script) => script.isReset).map((script) => script.Name);
+      const path = databasePath(database, "admin/etl", { id: stored?.TaskId, reset });
+      return { method: "PUT", path, body: complete(task) };
+    },
   });
-  const reset = scripts.filter((script) => script.isReset).map((script) => script.Name);
-  const call = () => ({
-    method: "PUT",
-    path: databasePath(database, "admin/etl", { id: draft.TaskId, reset }),
-    body: task(scripts.map(transformOf)),
-  });
+  const { draft, change, current: stored } = editing;
+  const { Transforms: scripts, SqlTables: tables } = draft;
   return (
-    <TaskFrame {...props} draft={draft} change={change} call={call}>
+    <TaskFrame {...props} editing={editing}>
       {scripts.map((script, index) => (
         <ScriptEditor
           database={database}
           script={script}
           isStored={Boolean(stored?.Transforms?.some((transform) => transform.Name === script.Name))}
-          tested={(transform) => [`admin/etl/${EtlType.toLowerCase()}/test`, task([transform])]}
+          tested={(transform) => [
+            `admin/etl/${EtlType.toLowerCase()}/test`,
+            complete({ ...draft, Transforms: [transform] }),
+          ]}
           set={(changed) => change({ Transforms: withItem(scripts, index, changed) })}
         />
       ))}

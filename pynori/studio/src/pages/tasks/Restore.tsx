@@ -186,6 +186,7 @@ function Choice({ scheduled }: { scheduled?: Destinations }) {
         <Form
           key={type}
           label="List backups"
+          hasChanges={false}
           fields={placeFields(type, { ...scheduled, ...place }, { required: true })}
           call={(values) => listing(placeOf(type, values))}
           onDone={choose}

@@ -1,16 +1,16 @@
 // The backup tasks that apply to all databases, also to those created later.
 
-import { splitList } from "../../formValues";
+import { joinList, splitList } from "../../formValues";
 import { Action } from "../../parts/Action";
 import { Empty } from "../../parts/basics";
+import { DefinitionForm } from "../../parts/DefinitionForm";
+import { useDefinitionDraft } from "../../parts/definitionDraft";
 import { Badge, Loaded } from "../../parts/display";
-import { useDraft } from "../../parts/draft";
 import { Field } from "../../parts/Field";
-import { Form } from "../../parts/Form";
 import { List } from "../../parts/List";
 import { leave, linkWith, route } from "../../route";
 import { pathOf, post, useAnswer } from "../../server";
-import { type Backup, newBackup, useBackup } from "./BackupEditor";
+import { type Backup, type BackupDraft, BackupFields, backupDefinition, backupDraft } from "./BackupEditor";
 import { inWords } from "./Schedule";
 
 const ROOT = "admin/configuration/server-wide";
@@ -18,36 +18,29 @@ const ROOT = "admin/configuration/server-wide";
 /** A backup task that applies to all databases. */
 type Shared = Backup & { Disabled?: boolean; ExcludedDatabases?: string[] | null };
 
-function Editor({ stored }: { stored?: Shared }) {
-  const { draft, change, made, fields } = useBackup<Shared>(stored ?? newBackup(), { testPath: "admin/backup/test" });
-  const [{ excluded }, exclude] = useDraft({ excluded: stored?.ExcludedDatabases?.join(", ") ?? "" });
-  const list = linkWith({ task: "" });
+/** Edits the task with an id or, without one, a new task. */
+function Editor({ id }: { id?: string }) {
+  const editing = useDefinitionDraft<Shared, BackupDraft & { excluded: string }>({
+    noun: "task",
+    source: id ? { kind: "backup", name: id } : undefined,
+    toDraft: (task) => ({ ...backupDraft(task), excluded: joinList(task?.ExcludedDatabases) }),
+    toDefinition: ({ excluded, ...draft }) => ({ ...backupDefinition(draft), ExcludedDatabases: splitList(excluded) }),
+    call: (task, stored) => ({ method: "PUT", path: `${ROOT}/backup`, body: { ...task, TaskId: stored?.TaskId } }),
+  });
+  const { draft, change } = editing;
+  const close = () => leave(linkWith({ task: "" }));
   return (
     <div class="narrow">
-      <Form
-        label="Save"
-        done="The task was saved."
-        onDone={() => leave(list)}
-        buttons={
-          <button type="button" onClick={() => leave(list)}>
-            Cancel
-          </button>
-        }
-        call={() => ({
-          method: "PUT",
-          path: `${ROOT}/backup`,
-          body: { ...made(), ExcludedDatabases: splitList(excluded) },
-        })}
-      >
+      <DefinitionForm editing={editing} done="The task was saved." onDone={close} onCancel={close}>
         <Field label="Name" value={draft.Name} placeholder="optional" onChange={(Name) => change({ Name })} />
-        {fields}
+        <BackupFields draft={draft} change={change} testPath="admin/backup/test" />
         <Field
           label="Except the databases"
-          value={excluded}
+          value={draft.excluded}
           hint="Separated by commas. Each of the others gets a folder of its own."
-          onChange={(value) => exclude({ excluded: value })}
+          onChange={(excluded) => change({ excluded })}
         />
-      </Form>
+      </DefinitionForm>
     </div>
   );
 }
@@ -84,12 +77,14 @@ function Tasks({ tasks }: { tasks: Shared[] }) {
               <>
                 <Action
                   label={isOff ? "Enable" : "Disable"}
+                  done={`${name} is ${isOff ? "enabled" : "disabled"}.`}
                   call={post(pathOf(`${ROOT}/state`, { name, disable: !isOff }))}
                 />
                 <Action
                   label="Delete"
                   kind="danger"
                   title={`Delete the task ${name} from all databases?`}
+                  done="The task was deleted."
                   call={{ method: "DELETE", path: pathOf(`${ROOT}/task`, { name }) }}
                 >
                   <p>Its backups are kept.</p>
@@ -115,12 +110,7 @@ function Tasks({ tasks }: { tasks: Shared[] }) {
 
 export function ServerBackups() {
   const { task } = route.value.given;
-  return (
-    <Loaded answer={useAnswer<{ Results: Shared[] }>({ path: `${ROOT}/tasks` })}>
-      {({ Results: tasks }) => {
-        const stored = tasks.find((candidate) => String(candidate.TaskId) === task);
-        return stored || task === "new" ? <Editor key={task} stored={stored} /> : <Tasks tasks={tasks} />;
-      }}
-    </Loaded>
-  );
+  const answer = useAnswer<{ Results: Shared[] }>(task ? undefined : { path: `${ROOT}/tasks` });
+  if (task) return <Editor key={task} id={task === "new" ? undefined : task} />;
+  return <Loaded answer={answer}>{({ Results: tasks }) => <Tasks tasks={tasks} />}</Loaded>;
 }

@@ -1,34 +1,25 @@
-// Chooses the type of a new task, or loads the definition of one, and shows its editor.
+// Chooses the type of a new task, or shows the editor for a type.
 import type { ComponentType } from "preact";
-import { Heading, Pending } from "../../parts/basics";
-import { useKept } from "../../parts/draft";
+import { Heading } from "../../parts/basics";
 import { linkWith, route } from "../../route";
-import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
 import { BackupEditor } from "./BackupEditor";
 import { CaptureEditor } from "./CaptureEditor";
 import { EtlEditor } from "./EtlEditor";
-import { type Common, type EditorProps, KINDS, permissionFor, type Task } from "./kinds";
+import { type EditorProps, KINDS, permissionFor } from "./kinds";
 import { ReplicationEditor, SubscriptionEditor } from "./simpleEditors";
 
 /** The editor for each type of task. All other types are ETL tasks, which use EtlEditor. */
-const EDITORS = {
+const EDITORS: Record<string, ComponentType<EditorProps> | undefined> = {
   Backup: BackupEditor,
   Replication: ReplicationEditor,
   Subscription: SubscriptionEditor,
   CdcSink: CaptureEditor,
-} as unknown as Record<string, ComponentType<EditorProps<Common>> | undefined>;
+};
 
 export function TaskEditor({ database }: { database: string }) {
   const { type = "", id } = route.value.given;
   const kind = Object.hasOwn(KINDS, type) ? KINDS[type] : undefined;
-  const answer = useAnswer<Record<string, (Common & Partial<Task>)[]>>(
-    kind && id ? { path: databasePath(database, kind.list ? "admin/record" : "tasks") } : undefined,
-  );
-  const found = answer.value?.[kind?.list ?? "OngoingTasks"].find(
-    (task) => String(task.TaskId) === id && (task.TaskType ?? type) === type,
-  );
-  const stored = useKept(found && { ...found, Name: found.TaskName ?? found.Name }, `${type} ${id}`);
   if (!kind) {
     return (
       <>
@@ -48,19 +39,11 @@ export function TaskEditor({ database }: { database: string }) {
       </>
     );
   }
-  const Editor = EDITORS[type] ?? (EtlEditor as ComponentType<EditorProps<Common>>);
+  const Editor = EDITORS[type] ?? EtlEditor;
   return (
     <>
       <Heading title={kind.title} note={kind.purpose} />
-      {id && !stored ? (
-        <Pending
-          answer={
-            answer.value ? { error: "This task no longer exists. Choose it again from the list of tasks." } : answer
-          }
-        />
-      ) : (
-        <Editor key={`${type} ${id}`} database={database} type={type} stored={stored} />
-      )}
+      <Editor key={`${type} ${id}`} database={database} type={type} id={id} />
     </>
   );
 }

@@ -1,17 +1,30 @@
 // The form of a task, with the fields that all types have: name, connection string and preferred node.
 
+import type { ComponentChildren } from "preact";
 import { checkbox } from "../../formValues";
+import { DefinitionForm } from "../../parts/DefinitionForm";
+import type { DefinitionDraft } from "../../parts/definitionDraft";
 import { Field } from "../../parts/Field";
-import { Form } from "../../parts/Form";
 import { leave, linkWithin } from "../../route";
 import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import type { GroupInfo } from "../cluster/groups";
 import { ConnectionButton, useConnections, useConnectionTest } from "./Connections";
-import { type FrameProps, KINDS } from "./kinds";
+import { type Common, type EditorProps, KINDS } from "./kinds";
+
+interface ChoiceProps extends EditorProps {
+  draft: Common;
+  change: (changed: Partial<Common>) => void;
+}
+
+interface FrameProps<Definition, Draft extends Common, Stored> extends EditorProps {
+  editing: DefinitionDraft<Definition, Draft, Stored>;
+  buttons?: ComponentChildren;
+  children: ComponentChildren;
+}
 
 /** Lets the user choose, create and test a connection string of the type that the task needs. */
-function ConnectionChoice({ database, type, draft, change }: FrameProps) {
+function ConnectionChoice({ database, type, draft, change }: ChoiceProps) {
   const stringType = KINDS[type].stringType!;
   const all = useConnections(database).value ?? [];
   const own = all.filter((connection) => connection.Type === stringType);
@@ -41,7 +54,7 @@ function ConnectionChoice({ database, type, draft, change }: FrameProps) {
             ]}
           />
         </div>
-        <ConnectionButton database={database} type={stringType} all={all} onSaved={choose} />
+        <ConnectionButton database={database} type={stringType} onSaved={choose} />
         {may("operator") && test.button}
       </div>
       {test.result}
@@ -52,37 +65,28 @@ function ConnectionChoice({ database, type, draft, change }: FrameProps) {
 export const useGroup = (database: string) =>
   useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }).value;
 
-/** Shows the shared fields around `children`, which are the fields of one type of task, and saves with `call`. */
-export function TaskFrame(props: FrameProps) {
-  const { database, type, draft, change, call, buttons, children } = props;
+/** Shows the shared fields around `children`, which are the fields of one type of task. */
+export function TaskFrame<Definition, Draft extends Common, Stored>(props: FrameProps<Definition, Draft, Stored>) {
+  const { database, type, editing, buttons, children } = props;
+  const draft: Common = editing.draft;
+  const change = editing.change as ChoiceProps["change"];
   const group = useGroup(database);
   const members = group?.NodesTopology.Members.map((member) => member.NodeTag) ?? [];
   const close = () => leave(linkWithin("databases/tasks"));
+  // The server would call a subscription without a name by its id, which workers then have to give.
+  const needsName = type === "CdcSink" || type === "Subscription";
   const mentor = draft.MentorNode ?? "";
   return (
     <div class="narrow">
-      <Form
-        label="Save"
-        call={call}
-        buttons={
-          <>
-            {buttons}
-            <button type="button" onClick={close}>
-              Cancel
-            </button>
-          </>
-        }
-        done="The task was saved."
-        onDone={close}
-      >
+      <DefinitionForm editing={editing} buttons={buttons} done="The task was saved." onDone={close} onCancel={close}>
         <Field
           label="Name"
           value={draft.Name}
-          required={type === "CdcSink"}
-          placeholder={type === "CdcSink" ? "" : "optional"}
+          required={needsName}
+          placeholder={needsName ? "" : "optional"}
           onChange={(Name) => change({ Name })}
         />
-        {KINDS[type].stringType && <ConnectionChoice {...props} />}
+        {KINDS[type].stringType && <ConnectionChoice database={database} type={type} draft={draft} change={change} />}
         {children}
         {group?.IsEncrypted && type.endsWith("Etl") && (
           <Field
@@ -111,7 +115,7 @@ export function TaskFrame(props: FrameProps) {
             )}
           </div>
         )}
-      </Form>
+      </DefinitionForm>
     </div>
   );
 }

@@ -1,6 +1,4 @@
 // The types of tasks, and a task as the server lists it.
-import type { ComponentChildren } from "preact";
-import type { Call } from "../../server";
 import type { Need } from "../../session";
 
 /** The type of a connection string. */
@@ -92,18 +90,15 @@ export interface Common {
   AllowEtlOnNonEncryptedChannel?: boolean;
 }
 
-export interface EditorProps<Definition> {
+export interface EditorProps {
   database: string;
   type: string;
-  stored?: Definition;
+  /** Is absent for a new task. */
+  id?: string;
 }
 
-export interface FrameProps {
-  database: string;
-  type: string;
-  draft: Common;
-  change: (changed: Partial<Common>) => void;
-  call: () => Call;
-  buttons?: ComponentChildren;
-  children: ComponentChildren;
-}
+/** Returns the options of `useDefinitionDraft` that all editors of tasks share. */
+export const taskOptions = ({ database, type, id }: EditorProps) => ({
+  noun: "task",
+  source: id ? { database, kind: type === "Subscription" ? "subscription" : "task", name: id } : undefined,
+});

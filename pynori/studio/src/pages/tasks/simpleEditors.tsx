@@ -1,32 +1,37 @@
 // The editors of external replication and of subscriptions.
 import { queryOf } from "../../format";
-import { formatTimespan, parseTimespan } from "../../formValues";
+import { formatOptionalTimespan, parseTimespan } from "../../formValues";
 import type { Json } from "../../json";
 import { Empty, useFirstCollection } from "../../parts/basics";
+import { useDefinitionDraft } from "../../parts/definitionDraft";
 import { Loaded } from "../../parts/display";
-import { useDraft } from "../../parts/draft";
 import { Field } from "../../parts/Field";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { useTest } from "../../parts/Test";
-import { databasePath, post } from "../../server";
-import type { Common, EditorProps } from "./kinds";
+import { type Call, databasePath, post } from "../../server";
+import { type Common, type EditorProps, taskOptions } from "./kinds";
 import { TaskFrame } from "./TaskFrame";
 
 const TEST_DOCUMENTS = 5;
 
-export function ReplicationEditor({ stored, ...props }: EditorProps<Common & { DelayReplicationFor?: string }>) {
-  const [draft, change] = useDraft({
-    Name: "",
-    ...stored,
-    DelayReplicationFor: formatTimespan(stored?.DelayReplicationFor),
+interface Replication extends Common {
+  DelayReplicationFor?: string | null;
+}
+
+export function ReplicationEditor(props: EditorProps) {
+  const editing = useDefinitionDraft<Replication, Common & { DelayReplicationFor: string }>({
+    ...taskOptions(props),
+    toDraft: (task) => ({ Name: "", ...task, DelayReplicationFor: formatOptionalTimespan(task?.DelayReplicationFor) }),
+    toDefinition: (draft) => ({ ...draft, DelayReplicationFor: parseTimespan("The delay", draft.DelayReplicationFor) }),
+    call: (task, stored) =>
+      post(databasePath(props.database, "admin/tasks/external-replication"), {
+        Watcher: { ...task, TaskId: stored?.TaskId },
+      }),
   });
-  const call = () =>
-    post(databasePath(props.database, "admin/tasks/external-replication"), {
-      Watcher: { ...draft, DelayReplicationFor: parseTimespan("The delay", draft.DelayReplicationFor) },
-    });
+  const { draft, change } = editing;
   return (
-    <TaskFrame {...props} draft={draft} change={change} call={call}>
+    <TaskFrame {...props} editing={editing}>
       <Field
         label="Delay"
         placeholder="none"
@@ -38,52 +43,47 @@ export function ReplicationEditor({ stored, ...props }: EditorProps<Common & { D
   );
 }
 
-export function SubscriptionEditor({
-  stored,
-  ...props
-}: EditorProps<
-  Common & { Query: string; Disabled?: boolean; IncludeDeletions?: boolean; ArchivedDataProcessingBehavior?: string }
->) {
+interface Subscription extends Common {
+  Query: string;
+  IncludeDeletions?: boolean;
+}
+
+type StoredSubscription = Omit<Subscription, "Name"> & { SubscriptionId: number; SubscriptionName: string };
+
+/** `ChangeVector` says where the subscription goes on. It belongs to the request, and is not stored. */
+type SubscriptionDraft = Subscription & { ChangeVector: string };
+
+function subscriptionCall(database: string, subscription: Subscription, ChangeVector: string, Id?: number): Call {
+  const MentorNode = subscription.MentorNode ?? ""; // in an update, null would keep the preferred node
+  const body = { ...subscription, MentorNode, ChangeVector };
+  if (!Id) return { method: "PUT", path: databasePath(database, "subscriptions"), body };
+  return { ...post(databasePath(database, "subscriptions/update"), { ...body, Id }), acceptedStatus: 304 };
+}
+
+export function SubscriptionEditor(props: EditorProps) {
   const collection = useFirstCollection();
-  const [draft, change] = useDraft({
-    Name: "",
-    Query: queryOf(collection),
-    ...stored,
-    ChangeVector: stored ? "DoNotChange" : "BeginningOfTime",
+  const editing = useDefinitionDraft<Subscription, SubscriptionDraft, StoredSubscription>({
+    ...taskOptions(props),
+    partOf: ({ SubscriptionId: _, SubscriptionName, ...settings }) => ({ Name: SubscriptionName, ...settings }),
+    toDraft: (subscription) => ({
+      Name: "",
+      Query: queryOf(collection),
+      ...subscription,
+      ChangeVector: subscription ? "DoNotChange" : "BeginningOfTime",
+    }),
+    toDefinition: ({ ChangeVector: _, ...subscription }) => ({ ...subscription, Name: subscription.Name.trim() }),
+    call: (subscription, stored, draft) =>
+      subscriptionCall(props.database, subscription, draft.ChangeVector, stored?.SubscriptionId),
   });
-  const {
-    TaskId: Id,
-    Name,
-    Query,
-    ChangeVector,
-    MentorNode,
-    PinToMentorNode,
-    Disabled,
-    IncludeDeletions,
-    ArchivedDataProcessingBehavior,
-  } = draft;
-  // In an update, null would keep the preferred node.
-  const body = {
-    Name: Name.trim() || null,
-    Query,
-    ChangeVector,
-    MentorNode: MentorNode ?? "",
-    PinToMentorNode: Boolean(PinToMentorNode),
-    Disabled: Boolean(Disabled),
-    IncludeDeletions: Boolean(IncludeDeletions),
-    ArchivedDataProcessingBehavior: ArchivedDataProcessingBehavior ?? null,
-  };
-  const call = () =>
-    Id
-      ? { ...post(databasePath(props.database, "subscriptions/update"), { ...body, Id }), acceptedStatus: 304 }
-      : { method: "PUT", path: databasePath(props.database, "subscriptions"), body };
+  const { change, opened } = editing;
+  const { Query, ChangeVector, IncludeDeletions } = editing.draft;
   const test = useTest<{ Results: Json[] }>("Test", () => ({
     ...post(databasePath(props.database, "subscriptions/try", { pageSize: TEST_DOCUMENTS }), { Query }),
     as: "exact",
   }));
   return (
     <>
-      <TaskFrame {...props} draft={draft} change={change} call={call} buttons={test.button}>
+      <TaskFrame {...props} editing={editing} buttons={test.button}>
         <div class="field">
           <strong>Query</strong>
           <Editor label="Query" language="rql" lines={4} value={Query} onChange={(text) => change({ Query: text })} />
@@ -93,7 +93,7 @@ export function SubscriptionEditor({
           value={ChangeVector}
           onChange={(value) => change({ ChangeVector: value })}
           options={[
-            ...(stored ? [["DoNotChange", "from where it is"] as const] : []),
+            ...(opened ? [["DoNotChange", "from where it is"] as const] : []),
             ["BeginningOfTime", "from the beginning"],
             ["LastDocument", "that change from now on"],
           ]}

@@ -1,1 +1,0 @@
-import{Ot as e,Tt as t,st as n}from"./studio.js";function r(t){let[r,i]=e();return n(!!r),[r??t,e=>i(n=>({...n??t,...e}))]}var i=(e,t,n)=>n?e.with(t,{...e[t],...n}):e.toSpliced(t,1);function a(e,n){let r=t({key:n,value:e});return(e||n!==r.current.key)&&(r.current={key:n,value:e}),r.current.value}export{a as n,i as r,r as t};

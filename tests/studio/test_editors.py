@@ -1,0 +1,296 @@
+"""No editor loses typed work, undoes another person's change, or changes a field that was not edited."""
+
+import json
+from urllib.parse import quote
+
+import pytest
+from playwright.sync_api import Page, expect
+
+from tests.studio.administering import fill, main, row
+from tests.studio.conftest import check_accessibility, click, confirm, editor, note, press, visit, write
+from tests.system.scenarios.scenario import Scenario
+from tests.waiting import wait_until
+
+MAP = "map('Notes', note => ({ Name: note.Name }))"
+OTHER_MAP = "map('Notes', note => ({ Name: note.Name, Place: note.Place }))"
+
+
+class Database:
+    """Requests to the database of a test, and visits to its pages."""
+
+    def __init__(self, page: Page, scenario: Scenario, name: str) -> None:
+        self.page = page
+        self.scenario = scenario
+        self.name = name
+
+    def ask(self, method, path, body=None):
+        return self.scenario.ask(1, method, f"/databases/{self.name}/{path}", body)
+
+    def stored(self, kind, name=""):
+        return self.ask("GET", f"definition?kind={kind}&name={quote(str(name))}")["Definition"]
+
+    def open(self, page, **given):
+        visit(self.page, self.scenario.url(1), f"databases/{page}", database=self.name, **given)
+
+    def connect(self, name, database):
+        string = {"Type": "Raven", "Name": name, "Database": database, "TopologyDiscoveryUrls": [self.scenario.url(1)]}
+        self.ask("PUT", "admin/connection-strings", string)
+
+    def create_etl(self, collection):
+        self.scenario.create(1, f"{self.name}-target")
+        self.connect("target", f"{self.name}-target")
+        transforms = [{"Name": "first", "Collections": [collection], "Script": ""}]
+        task = {"EtlType": "Raven", "Name": "copy", "ConnectionStringName": "target", "Transforms": transforms}
+        return self.ask("PUT", "admin/etl", task)["TaskId"]
+
+
+@pytest.fixture
+def database(page, scenario, db):
+    return Database(page, scenario, db)
+
+
+@pytest.fixture
+def questions(page):
+    """Collect the browser's questions, and answer each with no."""
+    asked = []
+
+    def refuse(dialog):
+        asked.append(dialog.message)
+        dialog.dismiss()
+
+    page.on("dialog", refuse)
+    return asked
+
+
+def clash(page):
+    return page.get_by_role("region", name="Concurrent change")
+
+
+def expect_notice(page, text):
+    expect(page.get_by_role("complementary", name="Notices")).to_contain_text(text)
+
+
+def test_a_revert_names_what_it_removes_and_keeps_the_present_version(page, database):
+    database.ask("PUT", "docs?id=c/1", note(Name="tea"))
+
+    def count(name, delta):
+        operations = [{"Type": "Increment", "CounterName": name, "Delta": delta}]
+        database.ask("POST", "counters", {"Documents": [{"DocumentId": "c/1", "Operations": operations}]})
+
+    count("views", 3)
+    database.open("edit", id="c/1", view="Revisions", compare="Compared with now")
+    press(page, "Keep a revision now")
+    expect(main(page)).to_contain_text("are the same")
+    database.ask("PUT", "attachments?id=c/1&name=contract.pdf", "signed")
+    count("views", 4)
+    count("likes", 1)
+    differences = page.get_by_role("region", name="Differences")
+    for text in ('Attachment "contract.pdf"', 'Counter "likes": 1', 'Counter "views": 7'):
+        expect(differences).to_contain_text(text)
+    press(page, "Revert")
+    dialog = page.get_by_role("dialog")
+    expect(dialog.get_by_role("listitem")).to_have_text(
+        [
+            "The attachment contract.pdf (8 B) is removed.",
+            "The counter likes, now 1, is removed.",
+            "The counter views is set back from 7 to 3.",
+        ]
+    )
+    expect(dialog).to_contain_text("The present version is kept as a revision")
+    check_accessibility(page, "revert")
+    confirm(page, "Revert")
+    assert "@attachments" not in database.ask("GET", "docs?id=c/1")["Results"][0]["@metadata"]
+    kept = database.ask("GET", "revisions?id=c/1")["Results"][0]["@metadata"]
+    assert [attachment["Name"] for attachment in kept["@attachments"]] == ["contract.pdf"]
+    assert kept["@counters-snapshot"] == {"likes": 1, "views": 7}
+
+
+def test_a_new_rule_keeps_one_that_was_added_meanwhile(page, database):
+    """The page is kept from hearing of the other rule until the save is refused, as if it came a moment before."""
+    database.ask("PUT", "docs?id=a", note())
+    database.open("settings")
+    press(page, "Add rule")
+    page.get_by_label("Collection", exact=True).select_option("Notes")
+    outdated = database.ask("GET", "definition?kind=revisions")
+    statuses = []
+    page.on("response", lambda response: response.request.method == "POST" and statuses.append(response.status))
+    page.route("**/definition?*", lambda route: route.fallback() if statuses else route.fulfill(json=outdated))
+    database.ask(
+        "POST", "admin/revisions/config", {"Collections": {"Invoices": {"MinimumRevisionAgeToKeep": "00:00:00"}}}
+    )
+    invoices = database.stored("revisions")["Collections"]["Invoices"]
+    confirm(page, "Save")
+    assert statuses == [412, 200]
+    assert set(database.stored("revisions")["Collections"]) == {"Invoices", "Notes"}
+
+    press(row(page, "Invoices"), "Edit")
+    fill(page, At_least_this_many_of_a_document="5")
+    confirm(page, "Save")
+    assert database.stored("revisions")["Collections"]["Invoices"] == invoices | {"MinimumRevisionsToKeep": 5}
+
+
+def test_saving_a_task_does_not_enable_it_again(page, database):
+    id = database.create_etl("Sales, 2024")
+    database.open("tasks/edit", type="RavenEtl", id=id)
+    write(page, "Script", "loadTo('Sales, 2024', this)")
+    changed = database.stored("task", id) | {"Disabled": True, "EtlType": "Raven"}
+    database.ask("PUT", f"admin/etl?id={id}", changed)  # gives the task a new id
+    press(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("the task has changed since you opened it")
+    expect(clash(page)).to_contain_text('"Disabled": true')
+    check_accessibility(page, "task-clash")
+    press(page, "Merge both changes")
+    press(page, "Save")
+    expect_notice(page, "The task was saved")
+    saved = database.stored("task", id)
+    assert saved["Disabled"]
+    assert saved["Transforms"] == [changed["Transforms"][0] | {"Script": "loadTo('Sales, 2024', this)"}]
+
+
+def test_saving_an_index_does_not_deploy_its_old_map(page, database):
+    database.ask("PUT", "indexes", {"Indexes": [{"Name": "I", "Maps": [MAP]}]})
+    database.open("indexes/edit", name="I")
+    press(page, "Add field options")
+    fill(page, Field="Name")
+    page.get_by_label("Stored", exact=True).check()
+    database.ask("PUT", "indexes", {"Indexes": [{"Name": "I", "Maps": [OTHER_MAP]}]})
+    press(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("Not saved")
+    press(page, "Merge both changes")
+    expect(editor(page, "Map")).to_have_text(OTHER_MAP)
+    press(page, "Save")
+    expect_notice(page, "The index I was saved")
+    saved = database.stored("index", "I")
+    assert (saved["Maps"], saved["Fields"]["Name"]["Storage"]) == ([OTHER_MAP], "Yes")
+
+
+def test_a_locked_index_is_not_called_saved_and_a_name_is_not_taken_over(page, database):
+    database.ask("PUT", "indexes", {"Indexes": [{"Name": name, "Maps": [MAP]} for name in "IJ"]})
+    database.ask("POST", "indexes/set-lock", {"IndexNames": ["I"], "Mode": "LockedIgnore"})
+    database.open("indexes/edit", name="I")
+    expect(main(page)).to_contain_text("This index is locked")
+    write(page, "Map", OTHER_MAP)
+    press(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("Not saved: the index is locked")
+    check_accessibility(page, "index-locked")
+    fill(page, Name="j")
+    press(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("this name is taken")
+    fill(page, Name="K")
+    press(page, "Save")
+    expect_notice(page, "The index K was saved")
+    assert [database.stored("index", name)["Maps"] for name in "IJK"] == [[MAP], [MAP], [OTHER_MAP]]
+
+
+def test_a_setting_a_connection_string_and_a_subscription_show_a_concurrent_change(page, database):
+    database.open("settings", view="Limits")
+    fill(page, Connections="50")
+    database.ask("PUT", "admin/configuration/settings", {"Limits.MaxSizeInMb": "900"})
+    press(page, "Merge both changes")
+    press(page, "Save")
+    expect_notice(page, "The limits were saved")
+    assert database.stored("settings") == {"Limits.MaxSizeInMb": "900", "Limits.MaxConnections": "50"}
+
+    database.connect("far", "first")
+    database.open("tasks", view="Connection strings")
+    press(row(page, "far"), "Edit")
+    fill(page.get_by_role("dialog"), Database="mine")
+    database.ask("DELETE", "admin/connection-strings?type=Raven&connectionString=far")
+    press(page, "Save")
+    expect(clash(page)).to_contain_text("Someone else has deleted this connection string")
+    press(page, "Keep mine")
+    confirm(page, "Save")
+    assert database.stored("connection-string", "Raven/far")["Database"] == "mine"
+
+    database.ask("PUT", "subscriptions?id=7", {"Name": "S", "Query": "from Notes"})
+    database.open("tasks/edit", type="Subscription", id="7")
+    write(page, "Query", "from Mine")
+    database.ask("POST", "subscriptions/update", {"Id": 7, "Query": "from Theirs"})
+    expect(clash(page)).to_contain_text("You both changed Query")
+    press(page, "Discard mine")
+    expect(editor(page, "Query")).to_have_text("from Theirs")
+
+
+def test_saving_without_an_edit_changes_nothing(page, database, tmp_path):
+    backup = {
+        "Name": "nightly",
+        "Disabled": True,
+        "FullBackupFrequency": "0 2 * * *",
+        "LocalSettings": {"FolderPath": str(tmp_path)},
+        "RetentionPolicy": {"Disabled": True, "MinimumBackupAgeToKeep": "30.00:00:00"},
+    }
+    ids = {"Backup": database.ask("POST", "admin/periodic-backup", backup)["TaskId"]}
+    ids["RavenEtl"] = database.create_etl(' Sales, "2024"')
+    replication = {"Name": "r", "Disabled": True, "ConnectionStringName": "target", "DelayReplicationFor": "00:00:01.5"}
+    ids["Replication"] = database.ask("POST", "admin/tasks/external-replication", {"Watcher": replication})["TaskId"]
+    for kind, id in ids.items():
+        before = database.stored("task", id)
+        database.open("tasks/edit", type=kind, id=id)
+        press(page, "Save")
+        expect(page.get_by_role("heading", name="Tasks", exact=True)).to_be_visible()
+        assert database.stored("task", id) | {"TaskId": id} == before
+
+
+def test_typed_work_is_not_left_without_a_question(page, database, questions):
+    database.open("conflicts", view="Rules", new="true")
+    write(page, "Script", "return docs[0]")
+    click(page, "Open")
+    wait_until(lambda: page.evaluate("true") and len(questions) == 1)
+    expect(editor(page, "Script")).to_have_text("return docs[0]")
+    press(page, "Cancel")
+
+    database.open("settings", view="Limits")
+    fill(page, Connections="50")
+    click(page, "Clients")
+    wait_until(lambda: page.evaluate("true") and len(questions) == 2)
+    press(page, "Save")
+    expect_notice(page, "The limits were saved")
+
+    database.open("cmpxchg")
+    press(page, "New value")
+    write(page, "Value", "12345")
+    for _ in range(3):  # a browser stops asking the page after the first Escape
+        page.keyboard.press("Escape")
+    press(page, "Close")
+    expect(editor(page, "Value")).to_have_text("12345")
+    confirm(page, "Cancel")
+    assert questions == ["Discard the unsaved changes?"] * 6
+
+
+def test_a_compare_exchange_value_keeps_its_text_and_shows_a_concurrent_change(page, database):
+    value = {"b": 1, "2024": 2**63 - 1, "2023": 1.0}
+    index = database.ask("PUT", "cmpxchg?key=k&index=0", {"Object": value})["Index"]
+    database.open("cmpxchg")
+    press(page, "Edit")
+    database.ask("PUT", f"cmpxchg?key=k&index={index}", {"Object": "theirs"})
+    expect(clash(page)).to_contain_text("theirs")
+    press(page, "Keep mine")
+    confirm(page, "Save")
+    assert json.dumps(database.ask("GET", "cmpxchg?key=k")["Results"][0]["Value"]["Object"]) == json.dumps(value)
+
+
+def test_a_merge_outlasts_the_resolution_of_its_conflict(page, database):
+    source = Database(page, database.scenario, f"{database.name}-source")
+    source.scenario.create(1, source.name)
+    source.ask("PUT", "docs?id=a", note(Name="one"))
+    database.ask("PUT", "docs?id=a", note(Name="other"))
+    source.connect("there", database.name)
+    source.ask("POST", "admin/tasks/external-replication", {"Watcher": {"ConnectionStringName": "there"}})
+    database.open("conflicts", id="a")
+    write(page, "Merged document", json.dumps(note(Name="mine")))
+    database.ask("PUT", "docs?id=a", note(Name="theirs"))
+    expect(clash(page)).to_contain_text("theirs")
+    press(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("Not saved")
+    check_accessibility(page, "late-merge")
+    press(page, "Keep mine")
+    press(page, "Save")
+    expect_notice(page, "The document is saved")
+    assert database.ask("GET", "docs?id=a")["Results"][0]["Name"] == "mine"
+
+
+def test_a_subscription_needs_a_name(page, database):
+    database.open("tasks/edit", type="Subscription")
+    press(page, "Save")
+    expect(page.locator("input:invalid")).to_be_focused()
+    assert database.ask("GET", "subscriptions")["Results"] == []
