@@ -150,7 +150,8 @@ class Namespace:
         """Iterate over the changes of a key or a prefix, in the order in which they were made.
 
         Args:
-            after: Begin with the changes after this version, which may be that of any key of the namespace.
+            after: Begin with the changes after this version. That of another key of the namespace works only while the
+                leader's log reaches back to it; otherwise the watch raises `HistoryGone`.
         """
         thread, namespace = self._current()
         watch = namespace.watch(key, prefix=prefix, after=after, resume_token=resume_token)

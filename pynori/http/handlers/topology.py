@@ -141,7 +141,7 @@ async def resume_voting(request: Request) -> Response:
     warning = ""
     if server.kv is not None:
         was_abstaining |= bool(server.kv.shards_in_doubt())
-        warning = await server.kv.resume_voting()
+        warning = await server.kv.accept_files()
     return json_response({"WasAbstaining": was_abstaining} | ({"Warning": warning} if warning else {}))
 
 

@@ -255,7 +255,12 @@ class Hosting:
             wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._around.state.power_cut_wait_ms())
             self.host.doubt(max(0.0, wait_ms))  # also one that ends at once makes the shards skip terms
 
-    async def resume_voting(self) -> str:
+    def resume_voting(self) -> None:
+        """Lift the recovery guards of all shards."""
+        now_s = int(self._around.clock.now().timestamp())
+        self.host.resume_voting(now_s if self._are_all_upgraded() else 0)
+
+    async def accept_files(self) -> str:
         """Take the files as they are. Shards that may lose writes by this begin a new history, in a later term.
 
         Return a warning if the new history cannot be recorded.
@@ -265,8 +270,7 @@ class Hosting:
         while not obstacle and (shards := set(self.host.shards_at_risk()) - noted):  # a node may fail meanwhile
             obstacle = await self._note_loss(sorted(shards))
             noted |= shards
-        now_s = int(self._around.clock.now().timestamp())
-        self.host.resume_voting(now_s if self._are_all_upgraded() else 0)
+        self.resume_voting()
         if not obstacle:
             return ""
         warning = f"writes may be lost, and watchers are not told, so they must read their keys again: {obstacle}"

@@ -172,11 +172,20 @@ class KvService(Service):
         """Return the shards whose replicas on this node may be old or lost, and have not caught up."""
         return [] if self._hosting is None else self._hosting.host.summary().in_doubt
 
-    async def resume_voting(self) -> str:
-        """Take the files as they are. Return a warning for the operator, or an empty string."""
+    def resume_voting(self) -> bool:
+        """Take the files as they are, without telling watchers, and return whether a shard was abstaining."""
+        if (hosting := self._hosting) is None:
+            return False
+        was_abstaining = bool(self.shards_in_doubt())
+        hosting.resume_voting()
+        self._look_at_disk(hosting)
+        return was_abstaining
+
+    async def accept_files(self) -> str:
+        """Record that shards may lose writes, and resume voting. Return a warning, or an empty string."""
         if (hosting := self._hosting) is None:
             return _NOT_OPEN if self._is_behind else ""
-        warning = await hosting.resume_voting()
+        warning = await hosting.accept_files()
         if hosting is not self._hosting:
             return _NOT_OPEN
         self._look_at_disk(hosting)
