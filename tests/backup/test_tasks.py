@@ -414,7 +414,7 @@ def test_tasks_that_were_stored_unchecked(tmp_path: Path) -> None:
         assert "'old' cannot run: 'LocalSettings' must be an object" in problem
         assert b'name="old",task="3"} 0.0' in (await Api(node.server, node.listener).call("GET", "/metrics")).body
 
-    run(tmp_path, steps)
+    run(tmp_path, steps, disk_free_warn_percent=0)
 
 
 def test_no_stored_value_harms_the_server(tmp_path: Path, folder: Path, later: Later) -> None:

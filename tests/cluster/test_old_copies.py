@@ -26,7 +26,7 @@ from tests.core.carrying import append, attach, increment, values_of
 from tests.waiting import until
 
 USER = b'{"Name":"Ada","@metadata":{"@collection":"Users"}}'
-QUICK = {"election_timeout_ms": 300}
+QUICK = {"election_timeout_ms": 300, "disk_free_warn_percent": 0}  # tests count problems, whatever the disk holds
 
 
 def database(node: Node, name: str = "db") -> Database:
