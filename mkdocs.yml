@@ -52,6 +52,7 @@ nav:
       - key-value.md
       - embedding.md
       - studio.md
+      - exploring.md
   - Guides to moving data:
       - moving-data.md
       - import.md

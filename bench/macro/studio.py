@@ -1,7 +1,8 @@
 """How soon the Studio can be used, in Chromium with an empty cache: python bench/macro/studio.py [--ravendb URL]
 
 The first page is usable when it shows its databases. With --documents it also times a collection of that size: the
-first rows, a jump to the last row, the frames while the wheel turns, and the opening of a document of 10 MB.
+first rows, a jump to the last row, the frames while the wheel turns, and the opening of a document of 10 MB. Then
+it stores as many orders, and times each click of the data explorer's tour (tests/studio/exploring.py).
 """
 
 from __future__ import annotations
@@ -9,13 +10,19 @@ from __future__ import annotations
 import argparse
 import shutil
 import statistics
+import sys
 import time
+from itertools import islice
+from pathlib import Path
 
 from harness import Served, fetch
-from playwright.sync_api import Browser, Page, sync_playwright
+from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 NAME = "StudioBench"
 BATCH_DOCUMENTS = 10_000
+ASKING_DOCUMENTS_MIN = 50_000  # For fewer, the Studio does not ask before it creates an index.
+ORDERS_PER_CUSTOMER = 200
+WAIT_MS = 300_000
 # The time since the navigation began at which an element that matches is there and a frame is drawn.
 SHOWN = """([selector, text]) => new Promise((resolve) => {
     const has = (root) => [...root.querySelectorAll(selector)].some((each) => each.textContent.includes(text));
@@ -73,6 +80,29 @@ def large(browser: Browser, server: Served, count: int) -> None:
     timed(page, "document of 10 MB", opens("edit", "id=long"), ".cm-line", "xxxx")
 
 
+def explore(browser: Browser, server: Served, count: int) -> None:
+    """By mouse, find a customer's three largest orders of a month, correct one and export them."""
+    sys.path.insert(0, str(Path(__file__).parents[2]))
+    from tests.studio.exploring import Tour, largest_of_march, make_orders
+
+    customer_count = count // ORDERS_PER_CUSTOMER
+    customer = 2 * customer_count // 3
+    puts = ({"Type": "PUT", "Id": id, "Document": order} for id, order in make_orders(count, customer_count, 12))
+    while batch := list(islice(puts, BATCH_DOCUMENTS)):
+        server.call("POST", f"/databases/{NAME}/bulk_docs", {"Commands": batch})
+    largest = largest_of_march(make_orders(count, customer_count, 12), customer)
+    page = browser.new_page()
+    page.set_default_timeout(WAIT_MS)
+    expect.set_options(timeout=WAIT_MS)
+    page.goto(server.url)
+    tour = Tour(page)
+    exported = tour.run(NAME, customer, largest)
+    assert [row["@id"] for row in exported] == [largest[2], *largest[:2]]
+    for number, (purpose, seconds) in enumerate(tour.steps, 1):
+        print(f"click {number}, {purpose}: after {1_000 * seconds:,.0f} ms")
+    print(f"{len(tour.steps)} clicks on {count:,} orders: {sum(seconds for _, seconds in tour.steps):.1f} s")
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=9)
@@ -94,6 +124,8 @@ def main() -> None:
             print(f"RavenDB: {theirs:,.0f} ms, {size_bytes / 1_000:,.0f} KB; {theirs / ours:.1f} times as long")
         if arguments.documents:
             large(browser, server, arguments.documents)
+        if arguments.documents >= ASKING_DOCUMENTS_MIN:
+            explore(browser, server, arguments.documents)
 
 
 if __name__ == "__main__":

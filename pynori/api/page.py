@@ -20,9 +20,11 @@ import msgspec
 
 import pynori
 from pynori import limits
+from pynori.api import page_queries
 from pynori.api.backend import Backend, Query
 from pynori.documents.shortening import shortened
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, RouteNotFound, with_our_errors
+from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.rql.outline import outline
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.rand import SystemRand
@@ -60,7 +62,7 @@ class Page(ThreadingTCPServer):
 
     @with_our_errors
     def answer(self, path: str, query: Mapping[str, str], body: bytes) -> Any:
-        """The value for a request; None: there is no such document."""
+        """The value for a request, or the bytes of a file; None: there is no such document."""
         backend = self.backend
         if path == "/build/version":
             return {"PynoriVersion": pynori.__version__, "IsEmbedded": True}
@@ -74,6 +76,15 @@ class Page(ThreadingTCPServer):
         if route == "/queries":
             asked = msgspec.json.decode(body, type=dict[str, Any]) | {"WaitForNonStaleResults": True}
             return msgspec.Raw(backend.ask([Query(msgspec.json.encode(asked))])[0])
+        if route == "/queries/page":
+            return page_queries.page(backend, body)
+        if route == "/queries/values":
+            return page_queries.values(backend, body)
+        if route == "/streams/queries":
+            return page_queries.export_query(backend, body, query.get("format", "json"))
+        if route == "/collections/export":
+            count = int(query.get("pageSize", PAGE_SIZE_MAX))
+            return page_queries.export_collection(backend, query.get("name"), count, query.get("format", "json"))
         if route == "/docs" and "id" in query:
             stored = backend.read(query["id"])
             return None if stored is None else {"Results": [msgspec.Raw(stored.json)], "Includes": {}}
@@ -125,7 +136,8 @@ class _Handler(BaseHTTPRequestHandler):
             self._send(200, file.body, {"Content-Type": file.content_type.decode()})
         else:
             value = page.answer(path, query, body)
-            self._send(404 if value is None else 200, msgspec.json.encode(value))
+            content = value if isinstance(value, bytes) else msgspec.json.encode(value)
+            self._send(404 if value is None else 200, content)
 
     def _send(self, status: int, body: bytes, fields: Mapping[str, str] | None = None) -> None:
         self.send_response(status)

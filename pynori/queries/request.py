@@ -53,6 +53,7 @@ class QueryRequest:
     # The original JSON of the parameters whose digits a float may have lost.
     written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
     exact_numbers: bool = False  # conditions compare those digits too
+    creates_index: bool = True  # False: raise IndexDoesNotExist instead of creating an automatic index
     trace_id: str = ""  # of the caller, for the slow-query log
 
     @property
@@ -102,6 +103,7 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         projection=_projection(body.get("ProjectionBehavior")),
         written=_written(text, parameters, json, is_exact),
         exact_numbers=is_exact,
+        creates_index=not body.get("DisableAutoIndexCreation"),
     )
 
 

@@ -384,6 +384,9 @@ async def plan_query(
     timings = timings_of(query, clock)
     with span(timings, "Plan"):
         query_plan = await gil.run(is_long, lambda: plan(query, request, values))
+    needed = query_plan.requirements
+    if not request.creates_index and needed is not None and indexes.covering(needed) is None:
+        raise IndexDoesNotExist("the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that")
     index = None
     if query_plan.access in (Access.INDEX, Access.AUTO_INDEX):
         with span(timings, "Wait"):

@@ -62,6 +62,7 @@ def listings(caller):
         [
             caller.get("docs", startsWith="companies/", pageSize=30),
             caller.get("collections/docs", name="Categories"),
+            caller.get("collections/export", name="Suppliers", pageSize=5),
             caller.get("collections/preview", name="Suppliers", pageSize=5),
             caller.get("streams/docs", startsWith="products/"),
         ]
@@ -136,6 +137,8 @@ def index_tools(caller):
             caller.call("POST", "indexes/try", trial),
             caller.call("POST", "indexes/has-changed", trial),
             caller.call("POST", "queries/check", {"Query": "from Orders where"}),
+            caller.call("POST", "queries/page", {"Query": "from Suppliers", "PageSize": 5}),
+            caller.call("POST", "queries/values", {"Query": "from Suppliers select Name as Value"}),
             caller.call("POST", "subscriptions/try", {"Query": "from Orders as o select { N: o.Lines.length }"}),
         ]
     )

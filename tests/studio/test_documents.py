@@ -257,12 +257,12 @@ def test_awkward_ids(page: Page, scenario: Scenario, db: str) -> None:
     put_notes(scenario, db, [(id, {"Text": "=cmd|' /C calc'!A0"}) for id in IDS])
     visit(page, scenario.url(1), "databases/documents", database=db, collection="notes")
     with page.expect_download() as download:
-        click(page, "Export CSV")
+        press(page, "Export CSV")
     cells = [cell for row in csv.reader(download.value.path().read_text("utf-8-sig").splitlines()[1:]) for cell in row]
     assert len(cells) >= 2 * len(IDS) and not [cell for cell in cells if cell.startswith("=")]
     check_accessibility(page, "awkward")
     for id in IDS:
-        page.get_by_role("link", name=id, exact=True).click()
+        page.get_by_role("link", name=f'"{id}"' if id.endswith(" ") else id, exact=True).click()
         expect(editor(page)).to_contain_text("calc")
         write(page, "Document", json.dumps(note(Text=id)))
         press(page, "Save")

@@ -4,7 +4,10 @@ import { isNumber, isObject, type Json, type JsonObject } from "./json";
 const FIELDS_MAX = 500;
 const DEPTH_MAX = 6;
 const ITEMS_MAX = 20; // of each array
-const TIMESTAMP = /^\d{4}-\d\d-\d\dT\d\d:\d\d/;
+const TIMESTAMP = /^\d{4}-(0[1-9]|1[0-2])-[0-3]\d(T\d\d:\d\d:\d\d(\.\d{1,7})?(Z|[+-]\d\d:\d\d)?)?$/;
+
+/** Tells whether the server compares a value as a point in time. */
+export const isTimestamp = (value: Json | undefined) => typeof value === "string" && TIMESTAMP.test(value);
 
 export interface FieldSummary {
   path: string;
@@ -16,16 +19,13 @@ export interface FieldSummary {
   values: Json[];
 }
 
-const typeOf = (value: Json) =>
-  value === null
-    ? "null"
-    : Array.isArray(value)
-      ? "array"
-      : isNumber(value)
-        ? "number"
-        : typeof value === "string" && TIMESTAMP.test(value)
-          ? "timestamp"
-          : typeof value;
+/** Names the type of a value: null, boolean, number, string, timestamp, array or object. */
+export function typeOf(value: Json): string {
+  if (value === null) return "null";
+  if (Array.isArray(value)) return "array";
+  if (isNumber(value)) return "number";
+  return isTimestamp(value) ? "timestamp" : typeof value;
+}
 
 /** Summarizes every field of the documents. Nested fields have paths such as Address.City and Lines[].Product. */
 export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldSummary[] {

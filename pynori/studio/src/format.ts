@@ -67,3 +67,9 @@ export const dateOf = (utc: string) => new Date(/(Z|[+-]\d\d:\d\d)$/.test(utc) ?
 /** Converts milliseconds since 1970 to the value of a datetime-local input. */
 export const toLocalInput = (ms: number) =>
   Number.isNaN(ms) ? "" : new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
+
+/** Writes a timestamp in local time with all digits of its fraction of a second, as in "2024-03-01 14:30:05.0012". */
+export function exactLocalTime(utc: string): string {
+  const fraction = /\.\d*[1-9]/.exec(utc)?.[0] ?? "";
+  return toLocalInput(+dateOf(utc)).replace("T", " ") + fraction;
+}

@@ -10,11 +10,34 @@ export class ExactNumber {
 export type Json = null | boolean | number | string | ExactNumber | Json[] | JsonObject;
 export type JsonObject = { [name: string]: Json };
 
-/** Parses JSON. A number that JavaScript would write with other digits, such as 1.0, becomes an ExactNumber. */
+const NUMERIC_NAME = /"\d+"\s*:/;
+const STRING_OR_NAME = /"([^"\\]*(?:\\.[^"\\]*)*")(\s*:)?/g;
+
+/** Builds an object that lists its members in the given order. A plain one would move names such as 2024 to the front. */
+export function orderedObject(members: [string, Json][]): JsonObject {
+  const object = Object.fromEntries(members);
+  const names = [...new Set(members.map(([name]) => name))];
+  if (Object.keys(object).every((name, index) => name === names[index])) return object;
+  return new Proxy(object, { ownKeys: (target) => [...new Set([...names, ...Reflect.ownKeys(target)])] });
+}
+
+function keepDigits(_: string, value: Json, context?: { source: string }): Json {
+  const wouldChange = typeof value === "number" && context && String(value) !== context.source;
+  return wouldChange ? new ExactNumber(context.source) : value;
+}
+
+/**
+ * Parses JSON, and keeps the order of members. A number that JavaScript would write with other digits, such as 1.0,
+ * becomes an ExactNumber.
+ */
 export function parse(text: string): unknown {
-  return JSON.parse(text, (_, value, context?: { source: string }) =>
-    typeof value === "number" && context && String(value) !== context.source ? new ExactNumber(context.source) : value,
-  );
+  if (!NUMERIC_NAME.test(text)) return JSON.parse(text, keepDigits);
+  // While it is parsed, every name has a prefix, so that none is numeric.
+  const prefixed = text.replace(STRING_OR_NAME, (string, rest, colon) => (colon ? `"_${rest}${colon}` : string));
+  return JSON.parse(prefixed, (name, value: Json, context?: { source: string }) => {
+    if (!isObject(value)) return keepDigits(name, value, context);
+    return orderedObject(Object.entries(value).map(([prefixedName, content]) => [prefixedName.slice(1), content]));
+  });
 }
 
 /** Parses JSON whose numbers are computed with. Only an integer that a double would round becomes an ExactNumber. */
@@ -28,6 +51,25 @@ export function parseStatistics(text: string): unknown {
 }
 
 export const isNumber = (value: Json | undefined) => typeof value === "number" || value instanceof ExactNumber;
+
+/** Splits a number into its sign, the power of ten of its first significant digit, and its significant digits. */
+function decimalOf(text: string) {
+  const [, minus, whole, fraction = "", exponent = "0"] = /^(-?)(\d+)(?:\.(\d+))?(?:e(.+))?$/i.exec(text)!;
+  const digits = (whole + fraction).replace(/^0+/, "");
+  const sign = minus ? -1 : 1;
+  const power = digits.length - fraction.length + Number(exponent);
+  return { sign: digits ? sign : 0, power, digits: digits.replace(/0+$/, "") };
+}
+
+/** Compares two numbers by all their digits, for sorting. */
+export function compareNumbers(one: number | ExactNumber, other: number | ExactNumber): number {
+  if (typeof one === "number" && typeof other === "number") return one - other;
+  const first = decimalOf(`${one}`);
+  const second = decimalOf(`${other}`);
+  if (first.sign !== second.sign || !first.sign) return first.sign - second.sign;
+  const byDigits = Number(first.digits > second.digits) - Number(first.digits < second.digits);
+  return first.sign * (first.power - second.power || byDigits);
+}
 
 export const isObject = (value: Json | undefined): value is JsonObject =>
   typeof value === "object" && value !== null && !Array.isArray(value) && !isNumber(value);

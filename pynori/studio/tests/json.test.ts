@@ -56,7 +56,7 @@ test("each field that is listed has a value, also below a name with a dot", () =
 });
 
 test("the types of a field are counted", () => {
-  const [field] = fieldsOf([{ a: 1 }, { a: new ExactNumber("1.0") }, { a: "2024-01-01T00:00" }, { a: null }, {}]);
+  const [field] = fieldsOf([{ a: 1 }, { a: new ExactNumber("1.0") }, { a: "2024-01-01T00:00:00" }, { a: null }, {}]);
   assert.deepEqual(Object.fromEntries(field.types), { number: 2, timestamp: 1, null: 1 });
   assert.equal(field.holders.size, 4);
 });
@@ -72,6 +72,6 @@ test("a table has a column for each field, and one for the collection if the row
 });
 
 test("a cell has one line, and a long one is cut between characters", () => {
-  assert.equal(textOf("a\r\nb"), "a ↵ b");
+  assert.equal(textOf("a\r\nb"), String.raw`"a\r\nb"`);
   assert.equal(textOf(`a${"😀".repeat(200)}`), `a${"😀".repeat(149)}…`);
 });

@@ -2,12 +2,13 @@
 import { useMemo, useState } from "preact/hooks";
 import { type Json, stringify } from "../json";
 import { documentLink, useIsId } from "./basics";
+import { withVisibleEscapes } from "./columns";
 
 const PIECE_LENGTH = 250_000;
 const TOKEN = /("[^"\\]*(?:\\.[^"\\]*)*":?|[-\w.+]+)/;
 
 export function JsonView({ value }: { value: Json }) {
-  const text = useMemo(() => stringify(value, ""), [value]);
+  const text = useMemo(() => withVisibleEscapes(stringify(value, "")), [value]);
   const [length, setLength] = useState(PIECE_LENGTH);
   const isId = useIsId();
 

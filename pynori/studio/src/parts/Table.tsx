@@ -1,9 +1,11 @@
 // Shows documents as a table with a column for each property. Only the rows near the visible ones are rendered.
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
+import { typeOf } from "../fields";
 import { counted } from "../format";
-import { isNumber, type Json, type JsonObject, metadata, valueAt } from "../json";
+import { type Json, type JsonObject, member, metadata, valueAt } from "../json";
 import { documentLink, Moment, useIsId } from "./basics";
-import { type Column, columnsOf, fitColumn, textOf } from "./columns";
+import { type Column, columnsOf, compareValues, fitColumn, textOf } from "./columns";
+import "./table.css";
 
 const ROW_HEIGHT = 34; // pixels, as in studio.css
 const HEIGHT_MAX = 15_000_000; // pixels; browsers draw no element that is much higher
@@ -50,40 +52,138 @@ function Grip({ onWidth }: { onWidth: (pixels: number) => void }) {
 
 type IsId = (text: string) => boolean;
 
-/** Draws one cell. A document id becomes a link, unless `isId` is absent. */
-function cell({ kind, of }: Column, row: JsonObject, isId?: IsId) {
-  const value = of(row);
+/** What the user wants from a cell: its menu, its editor, or the preview of its document. */
+export type CellAction = "menu" | "edit" | "preview";
+
+/** The order of the rows, and what a click on a title does. */
+export interface Sorting {
+  /** 1 if the rows ascend in this column, -1 if they descend, and otherwise 0. */
+  signOf: (title: string) => number;
+  turn: (title: string) => void;
+}
+
+/** Makes titles and cells interactive. The cells then take the focus, and arrow keys move it. */
+export interface Exploring {
+  sorting: Sorting;
+  /** Tells whether a column can be sorted and has a menu. */
+  hasMenu: (title: string) => boolean;
+  onMenu: (title: string, button: HTMLElement) => void;
+  onCell: (action: CellAction, row: JsonObject, column: Column, cell: HTMLElement, index: number) => void;
+  mayEdit: boolean;
+  /** The id of the document whose row is highlighted. */
+  currentId?: string;
+}
+
+interface CellStyle {
+  /** Finds the document ids that become links. Without it, there are no links at all. */
+  isId?: IsId;
+  isInteractive: boolean;
+  mayEdit: boolean;
+}
+
+function Cell({ column, row, isId, isInteractive, mayEdit }: CellStyle & { column: Column; row: JsonObject }) {
+  const value = column.of(row);
   const text = textOf(value);
-  if (typeof value !== "string") {
-    const isQuiet = typeof value === "object" && !isNumber(value);
+  const tabIndex = isInteractive ? -1 : undefined;
+  const pencil = mayEdit && !column.title.startsWith("@") && <span class="pencil" data-action="edit" />;
+  if (value === undefined) {
+    const isCutOff = Boolean(member(row["@metadata"], "@shortened"));
+    const title = isCutOff ? "Not within the beginning of this large document" : "The field is missing";
     return (
-      <td class={`${kind ?? ""} ${isQuiet ? "quiet" : ""}`} title={text}>
-        {text}
+      <td class={`${column.kind ?? ""} ${isCutOff ? "cut-off" : "missing"}`} title={title} tabIndex={tabIndex}>
+        {pencil}
       </td>
     );
   }
-  if (kind === "moment")
+  if (column.kind === "moment" && typeof value === "string")
     return (
-      <td class="quiet">
+      <td class="quiet" tabIndex={tabIndex}>
         <Moment utc={value} />
       </td>
     );
+  const isLink = typeof value === "string" && isId && (column.kind === "id" || (!isInteractive && isId(value)));
   return (
-    <td class={kind} title={text}>
-      {isId && (kind === "id" || isId(value)) ? <a href={documentLink(value)}>{text}</a> : text}
+    <td class={`${column.kind ?? ""} is-${typeOf(value)}`} title={text} tabIndex={tabIndex}>
+      {isInteractive && column.kind === "id" && (
+        <button type="button" class="peek" data-action="preview" tabIndex={-1} aria-label={`Preview ${value}`} />
+      )}
+      {isLink ? <a href={documentLink(value)}>{text}</a> : text}
+      {pencil}
     </td>
   );
 }
 
 /** Draws the cells of a row. They are memoized, so that scrolling draws only the rows that come into sight. */
-const Cells = ({ columns, row, isId }: { columns: Column[]; row: JsonObject; isId?: IsId }) =>
-  useMemo(() => <>{columns.map((column) => cell(column, row, isId))}</>, [columns, row, isId]);
+const Cells = ({ columns, row, ...style }: CellStyle & { columns: Column[]; row: JsonObject }) =>
+  useMemo(
+    () => (
+      <>
+        {columns.map((column) => (
+          <Cell column={column} row={row} {...style} />
+        ))}
+      </>
+    ),
+    [columns, row, ...Object.values(style)],
+  );
+
+const ACTION_KEYS: Record<string, CellAction> = { Enter: "menu", F2: "edit", " ": "preview" };
+
+/** Returns the cell to which an arrow key moves the focus. */
+function neighbourOf(cell: HTMLTableCellElement, key: string): Element | null | undefined {
+  if (key === "ArrowLeft") return cell.previousElementSibling;
+  if (key === "ArrowRight") return cell.nextElementSibling;
+  if (key === "ArrowUp") return cell.parentElement!.previousElementSibling?.children[cell.cellIndex];
+  if (key === "ArrowDown") return cell.parentElement!.nextElementSibling?.children[cell.cellIndex];
+}
+
+/** Returns the event handlers that let mouse and keyboard act on cells. `at` gives the row at an index. */
+function cellHandlers(exploring: Exploring, columns: Column[], at: (index: number) => JsonObject | undefined) {
+  const cellOf = (event: Event) => (event.target as Element).closest<HTMLTableCellElement>("td[tabindex]");
+
+  function act(action: CellAction, cell: HTMLTableCellElement) {
+    const line = cell.parentElement!;
+    const index = Number(line.getAttribute("aria-rowindex")) - 2;
+    const column = columns[[...line.querySelectorAll("td[tabindex]")].indexOf(cell)];
+    const row = at(index);
+    if (row) exploring.onCell(column.kind === "id" ? "preview" : action, row, column, cell, index);
+  }
+
+  function onClick(event: MouseEvent) {
+    const cell = cellOf(event);
+    const target = event.target as HTMLElement;
+    if (!cell || target.closest("a")) return;
+    const isEdit = target.dataset.action === "edit" || event.detail > 1;
+    const isSelectingText = !isEdit && cell.contains(getSelection()!.anchorNode) && !getSelection()!.isCollapsed;
+    if (!isSelectingText) act(isEdit ? "edit" : "menu", cell);
+  }
+
+  function onKeyDown(event: KeyboardEvent & { currentTarget: HTMLElement }) {
+    const panel = event.currentTarget;
+    const cell = cellOf(event);
+    if (event.target === panel && event.key === "ArrowDown") {
+      event.preventDefault();
+      const top = panel.getBoundingClientRect().top + ROW_HEIGHT;
+      const cells = [...panel.querySelectorAll<HTMLElement>("td[tabindex]")];
+      cells.find((candidate) => candidate.getBoundingClientRect().top >= top)?.focus();
+    } else if (cell && event.key.startsWith("Arrow") && !event.altKey) {
+      event.preventDefault();
+      (neighbourOf(cell, event.key) as HTMLElement | undefined)?.focus();
+    } else if (cell === event.target && ACTION_KEYS[event.key]) {
+      event.preventDefault();
+      act(ACTION_KEYS[event.key], cell!);
+    }
+  }
+
+  return { onClick, onKeyDown };
+}
 
 interface Props {
   /** All rows or, with `source`, those from which the columns are taken. */
   rows: JsonObject[];
   /** Rows that are fetched when they come into sight. The table opens at the row `start`, and tells which is at its top. */
   source?: {
+    /** When this changes, the table goes back to the row `start`. */
+    listKey: string;
     total: number;
     at: (index: number) => JsonObject | undefined;
     onSight: (first: number, end: number) => void;
@@ -97,6 +197,7 @@ interface Props {
   hasLinks?: boolean;
   /** Lets the user sort. That makes sense only if `rows` is the complete result. */
   isSortable?: boolean;
+  exploring?: Exploring;
   /** `all` is what the box in the head selects. */
   selection?: {
     all: JsonObject[];
@@ -106,7 +207,7 @@ interface Props {
 }
 
 /** Returns the columns to draw with their widths, and how many more did not fit. */
-function useColumns({ rows, chosen, isMixed }: Props) {
+function useColumns({ rows, chosen, isMixed, exploring }: Props) {
   const all = useMemo(() => {
     const found = columnsOf(rows, isMixed);
     const named = (title: string): Column =>
@@ -114,25 +215,23 @@ function useColumns({ rows, chosen, isMixed }: Props) {
     return chosen ? [...found.filter((column) => column.kind === "id"), ...chosen.map(named)] : found;
   }, [rows, isMixed, JSON.stringify(chosen)]);
   return {
-    columns: useMemo(() => all.slice(0, COLUMNS_MAX).map((column) => fitColumn(column, rows)), [all]),
+    columns: useMemo(
+      () => all.slice(0, COLUMNS_MAX).map((column) => fitColumn(column, rows, Boolean(exploring))),
+      [all],
+    ),
     leftOut: all.length - COLUMNS_MAX,
   };
 }
-
-const COLLATOR = new Intl.Collator(undefined, { numeric: true });
 
 /** A click on a title sorts by its column, a second reverses that, a third restores the order. Missing values come last. */
 function useSorted(rows: JsonObject[], columns: Column[]) {
   const [order, setOrder] = useState<{ title: string; sign: number }>();
   const sorted = useMemo(() => {
     const of = columns.find((column) => column.title === order?.title)?.of;
-    const compare = (one?: Json, other?: Json) =>
-      one == null || other == null
-        ? Number(one == null) - Number(other == null)
-        : order!.sign *
-          (isNumber(one) && isNumber(other)
-            ? Number(`${one}`) - Number(`${other}`)
-            : COLLATOR.compare(textOf(one), textOf(other)));
+    function compare(one?: Json, other?: Json) {
+      if (one == null || other == null) return Number(one == null) - Number(other == null);
+      return order!.sign * compareValues(one, other);
+    }
     return of ? rows.toSorted((one, other) => compare(of(one), of(other))) : rows;
   }, [rows, columns, order]);
   const signOf = (title: string) => (order?.title === title ? order.sign : 0);
@@ -143,41 +242,54 @@ function useSorted(rows: JsonObject[], columns: Column[]) {
   };
 }
 
-function Titles({
-  columns,
-  sorting,
-  onWidth,
-}: {
-  columns: Column[];
-  sorting?: ReturnType<typeof useSorted>;
-  onWidth: (title: string, pixels: number) => void;
-}) {
-  return columns.map(({ title, kind }) => (
+const ARIA_SORT: Record<number, "ascending" | "descending"> = { 1: "ascending", [-1]: "descending" };
+
+interface TitleProps {
+  column: Column;
+  sorting?: Sorting;
+  onMenu?: Exploring["onMenu"];
+  onWidth: (pixels: number) => void;
+}
+
+function Title({ column: { title, kind }, sorting, onMenu, onWidth }: TitleProps) {
+  const shown = title.trim() === title && title ? title : textOf(title);
+  return (
     <th
       scope="col"
-      class={kind}
+      class={`${kind ?? ""} ${onMenu ? "has-menu" : ""}`}
       title={title}
-      aria-sort={!sorting?.signOf(title) ? undefined : sorting.signOf(title) > 0 ? "ascending" : "descending"}
+      aria-label={shown}
+      aria-sort={ARIA_SORT[sorting?.signOf(title) ?? 0]}
     >
       {sorting ? (
         <button type="button" onClick={() => sorting.turn(title)}>
-          {title || '""'}
+          {shown}
         </button>
       ) : (
-        title || '""'
+        shown
       )}
-      <Grip onWidth={(pixels) => onWidth(title, pixels)} />
+      {onMenu && (
+        <button
+          type="button"
+          class="chevron"
+          aria-label={`Menu of ${shown}`}
+          aria-haspopup="dialog"
+          onClick={(event) => onMenu(title, event.currentTarget)}
+        />
+      )}
+      <Grip onWidth={onWidth} />
     </th>
-  ));
+  );
 }
 
 export function Table(props: Props) {
-  const { rows, source, selection, hasLinks = true } = props;
+  const { rows, source, selection, exploring, hasLinks = true } = props;
   const { columns, leftOut } = useColumns(props);
   const sorting = useSorted(rows, columns);
   const [widths, setWidths] = useState(new Map<string, number>());
   const [{ top, view }, setSight] = useState({ top: 0, view: innerHeight });
   const panel = useRef<HTMLElement>(null);
+  const startRow = useMemo(() => source?.start ?? 0, [source?.listKey]);
   const anchor = useRef(0); // the row that was ticked last
   const total = source?.total ?? rows.length;
   const { first, length, above, below } = windowOf(total, top, view);
@@ -186,9 +298,10 @@ export function Table(props: Props) {
   // This is the number of rows that one pixel of scrolling passes.
   const rowsByPixel = () =>
     (total * ROW_HEIGHT > HEIGHT_MAX ? (total * ROW_HEIGHT - view) / (HEIGHT_MAX - view) : 1) / ROW_HEIGHT;
+  // The number of rows is final only when the first one is there.
   useLayoutEffect(() => {
-    panel.current!.scrollTop = (source?.start ?? 0) / rowsByPixel();
-  }, []);
+    panel.current!.scrollTop = startRow / rowsByPixel();
+  }, [source?.listKey, !at(0)]);
   const isId = useIsId();
   const gap = (height: number) => height >= 1 && <tr aria-hidden style={{ height: `${height}px` }} />;
 
@@ -214,7 +327,7 @@ export function Table(props: Props) {
           type="checkbox"
           aria-label={label}
           title={index === undefined ? label : undefined}
-          checked={own.every(selection.has)}
+          checked={own.length > 0 && own.every(selection.has)}
           onClick={(event) =>
             selection.set(index === undefined ? own : rangeTo(index, event), event.currentTarget.checked)
           }
@@ -224,7 +337,14 @@ export function Table(props: Props) {
 
   return (
     <>
-      <section ref={panel} class="panel rows" tabIndex={0} aria-label="Table" onScroll={onScroll}>
+      <section
+        ref={panel}
+        class="panel rows"
+        tabIndex={0}
+        aria-label="Table"
+        onScroll={onScroll}
+        {...(exploring && cellHandlers(exploring, columns, at))}
+      >
         <table aria-rowcount={total + 1}>
           <colgroup>
             {selection && <col style={{ width: "36px" }} />}
@@ -241,22 +361,38 @@ export function Table(props: Props) {
                   `Select ${selection.all.length < total ? "the first" : "all"} ${counted(selection.all.length, "document")}`,
                   selection.all,
                 )}
-              <Titles
-                columns={columns}
-                sorting={props.isSortable ? sorting : undefined}
-                onWidth={(title, pixels) => setWidths(new Map(widths).set(title, pixels))}
-              />
+              {columns.map((column) => {
+                const explorer = exploring?.hasMenu(column.title) ? exploring : undefined;
+                return (
+                  <Title
+                    column={column}
+                    sorting={props.isSortable ? sorting : explorer?.sorting}
+                    onMenu={explorer?.onMenu}
+                    onWidth={(pixels) => setWidths(new Map(widths).set(column.title, pixels))}
+                  />
+                );
+              })}
               <td />
             </tr>
           </thead>
           <tbody>
             {gap(above)}
             {Array.from({ length }, (_, step) => [at(first + step), first + step] as const).map(([row, index]) => (
-              <tr key={index} aria-rowindex={index + 2}>
+              <tr
+                key={index}
+                aria-rowindex={index + 2}
+                aria-current={row && metadata(row, "@id") === exploring?.currentId}
+              >
                 {row ? (
                   <>
                     {tick(`Select ${metadata(row, "@id")}`, [row], index)}
-                    <Cells columns={columns} row={row} isId={hasLinks ? isId : undefined} />
+                    <Cells
+                      columns={columns}
+                      row={row}
+                      isId={hasLinks ? isId : undefined}
+                      isInteractive={Boolean(exploring)}
+                      mayEdit={Boolean(exploring?.mayEdit)}
+                    />
                     <td />
                   </>
                 ) : (

@@ -1,166 +1,39 @@
-// Lists the documents of a collection or of the whole database, most recently changed first.
-import { useContext, useEffect, useMemo, useRef, useState } from "preact/hooks";
-import { fieldsOf } from "../../fields";
-import { counted, queryOf } from "../../format";
-import { type JsonObject, metadata } from "../../json";
+// The page of a collection, or of all documents: the data explorer. Its parts are in ../explorer.
+import { useContext, useMemo, useRef, useState } from "preact/hooks";
+import { count, counted } from "../../format";
 import { Action } from "../../parts/Action";
-import { chosenTab, Empty, Heading, KnownCollections, Pending, Problem, Tabs } from "../../parts/basics";
-import { CopyRequest } from "../../parts/CopyRequest";
-import { titlesOf } from "../../parts/columns";
-import { Dialog } from "../../parts/Dialog";
-import { Download } from "../../parts/Download";
-import { Field } from "../../parts/Field";
-import { JsonView } from "../../parts/JsonView";
+import { Empty, Heading, KnownCollections, Pending } from "../../parts/basics";
 import { Operation, type Started } from "../../parts/Operation";
-import { Table } from "../../parts/Table";
-import { linkWith, linkWithin, paging, replace, route } from "../../route";
-import { databasePath, post, useAnswer } from "../../server";
-import { may, recall, remember } from "../../session";
+import { linkWithin, paging, route } from "../../route";
+import { databasePath, useAnswer } from "../../server";
+import { may } from "../../session";
+import { confirmDiscarding } from "../../unsaved";
+import { Actions } from "../explorer/Actions";
+import { type Exploration, useFirstPage, useIndexing } from "../explorer/exploration";
+import { IndexProgress, IndexQuestion } from "../explorer/IndexNotes";
+import { subjectOf } from "../explorer/queries";
+import { Rows } from "../explorer/Rows";
+import { EVERYTHING, hasConditions, needsQuery, readSelection, type Selection } from "../explorer/selection";
+import { type Edit, ValueEditor } from "../explorer/ValueEditor";
 import { sampleCall } from "../start/creating";
-import { isShortened, listing, PAGE_SIZE, usePages } from "./pagesOf";
-import { Schema } from "./Schema";
-import { Selected } from "./Selected";
+import { listing, PAGE_SIZE, type Page } from "./pagesOf";
+import "../explorer/explorer.css";
 
-const VIEWS = ["Table", "JSON", "Schema"];
-const SCROLL_PAUSE_MS = 200;
-
-interface Place {
-  database: string;
-  collection?: string;
-}
-
-/**
- * Returns the chosen columns and a function that changes them. They come from the URL, one per line, or else from the
- * last choice in this browser. Undefined means the default columns.
- */
-function useColumns({ database, collection }: Place): [string[] | undefined, (columns?: string[]) => void] {
-  const key = `columns/${database}/${collection ?? ""}`;
-  const [, redraw] = useState({});
-  function choose(columns?: string[]) {
-    remember(key, columns ?? null);
-    replace(linkWith({ columns: columns?.join("\n") }));
-    redraw({});
-  }
-  return [route.value.given.columns?.split("\n") ?? recall(key, undefined), choose];
-}
-
-/** Shows the button and the dialog for choosing columns. `usual` are those that are shown without a choice. */
-function ColumnChoice({
-  rows,
-  usual,
-  chosen,
-  choose,
-}: {
-  rows: JsonObject[];
-  usual: string[];
-  chosen?: string[];
-  choose: (columns?: string[]) => void;
-}) {
-  const [isOpen, setOpen] = useState(false);
-  const shown = chosen ?? usual;
-  const paths = () =>
-    fieldsOf(rows)
-      .map((field) => field.path)
-      .filter((path) => !path.endsWith("[]"));
-  return (
-    <>
-      <button type="button" onClick={() => setOpen(true)}>
-        Columns
-      </button>
-      {isOpen && (
-        <Dialog title="Columns" onClose={() => setOpen(false)}>
-          <div class="bar">
-            <button type="button" onClick={() => choose([])}>
-              Only the id
-            </button>
-            <button type="button" onClick={() => choose()}>
-              Reset
-            </button>
-          </div>
-          <div class="fields">
-            {[...new Set([...paths(), ...titlesOf(rows), ...usual, ...shown])].map((name) => (
-              <Field
-                key={name}
-                type="checkbox"
-                label={name}
-                value={shown.includes(name) ? "true" : ""}
-                onChange={(isOn) => choose(isOn ? [...shown, name] : shown.filter((column) => column !== name))}
-              />
-            ))}
-          </div>
-        </Dialog>
-      )}
-    </>
-  );
-}
-
-/** Keeps the top row in the address, for the browser's Back button and for links. */
-function useTopRow(): { start: number; onTop: (index: number) => void } {
-  const timer = useRef<number>();
-  useEffect(() => () => clearTimeout(timer.current), []);
-  function onTop(index: number) {
-    const { hash } = location;
-    clearTimeout(timer.current);
-    timer.current = setTimeout(
-      () => location.hash === hash && replace(linkWith({ start: index ? `${index}` : "" })),
-      SCROLL_PAUSE_MS,
+/** Says that there are no documents. If the whole database is empty, it offers sample data. */
+function Nothing({ database }: { database: string }) {
+  const known = useContext(KnownCollections);
+  const isBlank = known?.CountOfDocuments === 0;
+  if (known?.CountOfConflicts)
+    return (
+      <Empty
+        title={isBlank ? "All documents are in conflict" : "There are no documents here, apart from any in conflict"}
+      >
+        <p>
+          A document is listed again once its conflict is resolved.{" "}
+          <a href={linkWithin("databases/conflicts")}>Show {counted(known.CountOfConflicts, "conflict")}</a>.
+        </p>
+      </Empty>
     );
-  }
-  return { start: paging().start, onTop };
-}
-
-/** Shows the documents as a table, as JSON or as a schema. `rows` is the first page, and the table fetches the rest. */
-function Rows({ database, collection, rows, total }: Place & { rows: JsonObject[]; total: number }) {
-  const [selected, setSelected] = useState(new Map<string, JsonObject>());
-  const [chosen, choose] = useColumns({ database, collection });
-  const { error, unusual, ...pages } = usePages(database, collection, rows, total);
-  // The columns are derived from the first page and from later documents that have additional fields.
-  const models = useMemo(() => [...rows, ...unusual], [rows, unusual]);
-  const isMixed = Object.keys(useContext(KnownCollections)?.Collections ?? {}).length > 1 && !collection;
-  const source = { total, ...pages, ...useTopRow() };
-  const view = chosenTab(VIEWS);
-  function set(changed: JsonObject[], isSelected: boolean) {
-    const next = new Map(selected);
-    for (const row of changed) isSelected ? next.set(metadata(row, "@id"), row) : next.delete(metadata(row, "@id"));
-    setSelected(next);
-  }
-  const notes = [
-    total > rows.length && `The ${rows.length} newest.`,
-    rows.some(isShortened) && "Large documents are shortened.",
-  ];
-  return (
-    <>
-      <div class="bar toolbar">
-        <Tabs names={VIEWS} />
-        <span class="grow" />
-        {view === "JSON" && <span class="quiet">{notes.filter(Boolean).join(" ")}</span>}
-        {selected.size > 0 && (
-          <Selected database={database} rows={[...selected.values()]} clear={() => setSelected(new Map())} />
-        )}
-        {view === "Table" && (
-          <ColumnChoice rows={models} usual={titlesOf(models, isMixed)} chosen={chosen} choose={choose} />
-        )}
-      </div>
-      <Problem error={error} />
-      {view === "Schema" ? (
-        <Schema database={database} collection={collection} />
-      ) : view === "JSON" ? (
-        <JsonView value={rows} />
-      ) : (
-        <Table
-          rows={models}
-          chosen={chosen}
-          isMixed={isMixed}
-          source={source}
-          selection={{ all: rows, has: (row) => selected.has(metadata(row, "@id")), set }}
-        />
-      )}
-    </>
-  );
-}
-
-/** Says that there are no documents. If the whole database is empty (`isBlank`), it offers sample data. */
-function Nothing({ database, isBlank }: { database: string; isBlank: boolean }) {
   return (
     <Empty title="There are no documents here">
       {!may("write") ? (
@@ -185,71 +58,127 @@ function Nothing({ database, isBlank }: { database: string; isBlank: boolean }) 
   );
 }
 
-/** Shows the page of a collection, or of all documents. The first page is fetched again when their number changes. */
-function Collection({ database, collection }: Place) {
-  const call = listing(database, collection, 0, PAGE_SIZE);
+/** Says how many documents are shown. `matchCount` is undefined until it is known. */
+function summaryOf({ selection, documentCount }: Exploration, matchCount?: number, isStale?: boolean): string {
+  if (!documentCount) return "";
+  const all = counted(documentCount, "document");
+  if (matchCount === undefined) return all;
+  const first = selection.limit && selection.limit < matchCount ? `first ${count(selection.limit)} of ` : "";
+  if (!needsQuery(selection)) return `${first}${all}, newest first`;
+  if (isStale) return `${count(matchCount)} so far, of ${all}`;
+  if (!hasConditions(selection)) return `${first}${counted(matchCount, "document")}`;
+  return `${first}${count(matchCount)} matching, of ${all}`;
+}
+
+/** Holds the one value that is being edited, and asks before another one takes its place. */
+function useValueEditor(database: string) {
+  const [edit, setEdit] = useState<Edit>();
+  const hasChanges = useRef(false);
+  const keyOf = ({ id, steps }: Edit) => JSON.stringify([id, steps]);
+  function open(next: Edit) {
+    if (edit && keyOf(edit) === keyOf(next)) return;
+    if (!edit || !hasChanges.current || confirmDiscarding()) setEdit(next);
+  }
+  const editor = edit && (
+    <ValueEditor
+      key={keyOf(edit)}
+      {...edit}
+      database={database}
+      hasChanges={hasChanges}
+      onClose={() => setEdit(undefined)}
+    />
+  );
+  return { open, editor };
+}
+
+interface Props {
+  database: string;
+  collection?: string;
+  selection: Selection;
+}
+
+/** Fetches the newest documents of a collection, and again when their number changes. */
+function useSample({ database, collection, selection }: Props) {
   const known = useContext(KnownCollections);
-  const counts = !collection
-    ? known?.CountOfDocuments
-    : Object.entries(known?.Collections ?? {}).find(([name]) => name.toLowerCase() === collection.toLowerCase())?.[1];
-  const answer = useAnswer<{ Results: JsonObject[] }>(call, undefined, counts);
+  const isNamed = ([name]: [string, number]) => name.toLowerCase() === collection?.toLowerCase();
+  const knownCount = collection ? Object.entries(known?.Collections ?? {}).find(isNamed)?.[1] : known?.CountOfDocuments;
+  const answer = useAnswer<Page>(listing(database, collection, 0, PAGE_SIZE), undefined, knownCount);
+  // A table that opens scrolled down has to know its length, and a query whether the collection is large.
+  const waitsForCount = paging().start > 0 || needsQuery(selection);
+  const newest = answer.value?.Results ?? [];
+  const hasAll = newest.length < PAGE_SIZE;
+  const sample = waitsForCount && !hasAll && knownCount === undefined ? undefined : answer.value?.Results;
+  return { answer, sample, documentCount: hasAll ? newest.length : Math.max(knownCount ?? 0, newest.length) };
+}
+
+function Collection(props: Props) {
+  const { database, collection, selection } = props;
+  const { answer, sample, documentCount } = useSample(props);
+  const subject = useMemo(() => subjectOf(collection, sample ?? []), [sample]);
+  const exploration: Exploration = { database, subject, selection, documentCount };
+  const queried = useFirstPage(sample?.length ? exploration : { ...exploration, selection: EVERYTHING });
+  const page: Page | undefined = needsQuery(selection)
+    ? queried.value
+    : { Results: sample, TotalResults: documentCount };
+  const indexing = useIndexing(exploration, page);
+  const rows = useMemo(() => page?.Results?.slice(0, selection.limit), [page?.Results, selection.limit]);
+  // While a query runs, the table has a page of empty rows.
+  const total = Math.min(
+    page?.TotalResults ?? Math.min(documentCount, PAGE_SIZE),
+    selection.limit ?? Number.POSITIVE_INFINITY,
+  );
   const [deletion, setDeletion] = useState<Started>();
-  // A table that opens scrolled down has to know its length, so it waits for the counts of the collections.
-  const rows = known || !paging().start ? answer.value?.Results : undefined;
-  const total = rows && rows.length < PAGE_SIZE ? rows.length : Math.max(counts ?? 0, rows?.length ?? 0);
-  const query = queryOf(collection);
+  const values = useValueEditor(database);
+
+  function obstacle() {
+    if (indexing.isAsking) return <IndexQuestion exploration={exploration} {...indexing} />;
+    return queried.error && !queried.value && <Pending answer={queried} />;
+  }
+
   return (
     <>
-      <Heading title={collection || "All documents"} note={total ? `${counted(total, "document")}, newest first` : ""}>
-        <CopyRequest
-          call={{
-            path: databasePath(database, collection ? "collections/docs" : "docs", {
-              name: collection,
-              pageSize: PAGE_SIZE,
-            }),
-          }}
+      <Heading title={collection || "All documents"} note={summaryOf(exploration, page?.TotalResults, page?.IsStale)}>
+        <Actions
+          exploration={exploration}
+          mayExport={Boolean(rows?.length) && !page?.IsStale}
+          onDeletion={setDeletion}
         />
-        {total > 0 && may("server") && (
-          <Download
-            label="Export CSV"
-            name={`${collection ?? database}.csv`}
-            call={post(databasePath(database, "streams/queries", { format: "csv" }), { Query: query })}
-          />
-        )}
-        {collection && total > 0 && (
-          <Action
-            label="Delete all"
-            kind="danger"
-            needs="write"
-            title={`Delete all ${counted(total, "document")} of ${collection}?`}
-            typeToConfirm={collection}
-            call={{ method: "DELETE", path: databasePath(database, "queries"), body: { Query: query } }}
-            done=""
-            onDone={setDeletion}
-          />
-        )}
-        <a class="button" href={linkWithin("databases/query", { query })}>
-          Query these
-        </a>
-        {may("write") && (
-          <a class="button primary" href={linkWithin("databases/edit", { collection })}>
-            New document
-          </a>
-        )}
       </Heading>
       {deletion && <Operation id={deletion.OperationId} database={database} label="The deletion" />}
-      {!rows ? (
-        <Pending answer={answer} />
-      ) : rows.length ? (
-        <Rows database={database} collection={collection} rows={rows} total={total} />
-      ) : (
-        <Nothing database={database} isBlank={known?.CountOfDocuments === 0} />
+      {!sample && <Pending answer={answer} />}
+      {sample?.length === 0 && <Nothing database={database} />}
+      {sample && sample.length > 0 && (
+        <Rows
+          exploration={exploration}
+          sample={sample}
+          rows={rows}
+          total={total}
+          notice={page?.IsStale && <IndexProgress page={page} documentCount={documentCount} />}
+          obstacle={obstacle()}
+          onEdit={values.open}
+        />
       )}
+      {values.editor}
     </>
   );
 }
 
 export function Documents({ database }: { database: string }) {
-  const { collection } = route.value.given;
-  return <Collection key={collection} database={database} collection={collection} />;
+  const { given } = route.value;
+  const { collection } = given;
+  try {
+    return <Collection key={collection} database={database} collection={collection} selection={readSelection(given)} />;
+  } catch (error) {
+    return (
+      <>
+        <Heading title={collection || "All documents"} />
+        <Empty title="This address is not valid">
+          <p>{(error as Error).message}</p>
+          <p>
+            <a href={linkWithin("databases/documents", { collection })}>Show the documents without filters</a>
+          </p>
+        </Empty>
+      </>
+    );
+  }
 }

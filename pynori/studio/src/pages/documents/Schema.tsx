@@ -2,20 +2,21 @@
 import { useMemo } from "preact/hooks";
 import { type FieldSummary, fieldsOf } from "../../fields";
 import { counted } from "../../format";
-import { isNumber, type JsonObject } from "../../json";
+import { compareNumbers, isNumber, type JsonObject } from "../../json";
 import { Pending } from "../../parts/basics";
+import { textOf } from "../../parts/columns";
 import { List } from "../../parts/List";
 import { useAnswer } from "../../server";
-import { isShortened, listing } from "./pagesOf";
+import { isShortened, type PageCall } from "./pagesOf";
 
 const SAMPLE_SIZE = 1_000;
 const EXAMPLES = 3;
 
 /** Describes the values of a field: the range of numbers or dates, or else the most common values. */
 function summary({ types, values }: FieldSummary): string {
-  const numbers = values.filter(isNumber).sort((one, other) => Number(`${one}`) - Number(`${other}`));
+  const numbers = values.filter(isNumber).sort(compareNumbers);
   if (numbers.length && numbers.length === values.length) return `${numbers[0]} to ${numbers.at(-1)}`;
-  const texts = values.map(String).sort();
+  const texts = values.map(textOf).sort();
   if (types.get("timestamp") === texts.length) return `${texts[0].slice(0, 10)} to ${texts.at(-1)!.slice(0, 10)}`;
   const counts = new Map<string, number>();
   for (const text of texts) counts.set(text, (counts.get(text) ?? 0) + 1);
@@ -37,15 +38,16 @@ function types(field: FieldSummary): string {
     .join(", ");
 }
 
-export function Schema({ database, collection }: { database: string; collection?: string }) {
-  const answer = useAnswer<{ Results: JsonObject[] }>(listing(database, collection, 0, SAMPLE_SIZE));
+/** Describes the first `size` documents that `pageCall` lists. `noun` says which those are. */
+export function Schema({ pageCall, size, noun }: { pageCall: PageCall; size: number; noun: string }) {
+  const answer = useAnswer<{ Results: JsonObject[] }>(pageCall(0, Math.min(size, SAMPLE_SIZE)));
   const rows = answer.value?.Results;
   const fields = useMemo(() => fieldsOf(rows ?? []), [rows]);
   if (!rows) return <Pending answer={answer} />;
   return (
     <>
       <p class="quiet">
-        The fields of the {counted(rows.length, "newest document")}.
+        The fields of the {counted(rows.length, noun)}.
         {rows.some(isShortened) && " Of large documents, only the beginning was read."}
       </p>
       <List

@@ -65,6 +65,7 @@ export function Selected({ database, rows, clear }: { database: string; rows: Js
         needs="write"
         title={`Clone ${counted(rows.length, "document")}?`}
         call={cloning}
+        done={`Cloned ${counted(rows.length, "document")}.`}
         onDone={clear}
       >
         <Named ids={ids} />
@@ -76,6 +77,7 @@ export function Selected({ database, rows, clear }: { database: string; rows: Js
         needs="write"
         title={`Delete ${counted(rows.length, "document")}?`}
         call={() => ({ path, body: { Commands: rows.map(deletion) } })}
+        done={`Deleted ${counted(rows.length, "document")}.`}
         onDone={clear}
       >
         <Named ids={ids} />

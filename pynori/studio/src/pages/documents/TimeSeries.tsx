@@ -1,8 +1,8 @@
 // The time series of a document as charts. A long range is drawn from averages.
-import { count, dateOf, duration, quoted, toLocalInput } from "../../format";
+import { count, dateOf, duration, exactLocalTime, quoted, toLocalInput } from "../../format";
 import { type JsonObject, member, metadata } from "../../json";
 import { Action } from "../../parts/Action";
-import { Empty, Moment, Pending } from "../../parts/basics";
+import { Empty, Pending } from "../../parts/basics";
 import { Field, type Values } from "../../parts/Field";
 import { Chart } from "../../parts/heavy";
 import { List } from "../../parts/List";
@@ -30,6 +30,13 @@ interface Entry {
 /** Converts the value of a datetime-local input to a timestamp in UTC, or to undefined if it is empty or invalid. */
 const utcOf = (local?: string) =>
   local && !Number.isNaN(Date.parse(local)) ? new Date(local).toISOString() : undefined;
+
+/** Shows a timestamp with its fraction of a second, since entries may be less than a second apart. */
+const Timestamp = ({ utc }: { utc: string }) => (
+  <time dateTime={utc} title={utc}>
+    {exactLocalTime(utc)}
+  </time>
+);
 
 /** A query of one time series of the document. `select` may use $from and $to. */
 function queryCall({ database, id, stored }: TabProps, series: Series, select: string, [from, to]: string[]) {
@@ -85,6 +92,7 @@ function Plot({ series, ...props }: TabProps & { series: Series }) {
         path: databasePath(database, "timeseries", { docId: id }),
         body: { Name: series.Name, Deletes: [{ From: time, To: time }] },
       }}
+      done="The entry is deleted."
     />
   );
   return (
@@ -124,7 +132,7 @@ function Plot({ series, ...props }: TabProps & { series: Series }) {
           rows={entries.slice(0, ENTRIES_SHOWN)}
           keyOf={(entry) => entry.Timestamp}
           columns={[
-            { title: "Timestamp", cell: (entry) => <Moment utc={entry.Timestamp} /> },
+            { title: "Timestamp", cell: (entry) => <Timestamp utc={entry.Timestamp} /> },
             { title: names.join(", ") || "Values", cell: (entry) => entry.Values.join(", ") },
             { title: "Tag", cell: (entry) => entry.Tag },
             { title: "Action", kind: "actions", cell: deletion },
@@ -158,6 +166,7 @@ export function TimeSeries(props: TabProps) {
       needs="write"
       title={`Delete the time series ${Name} of ${id}?`}
       call={{ path, body: { Name, Deletes: [{ From: null, To: null }] } }}
+      done={`The time series ${Name} is deleted.`}
     >
       <p>Entries that are deleted: {count(NumberOfEntries)}.</p>
     </Action>
@@ -178,8 +187,8 @@ export function TimeSeries(props: TabProps) {
             ),
           },
           { title: "Entries", kind: "number", cell: (series) => count(series.NumberOfEntries) },
-          { title: "First", cell: (series) => <Moment utc={series.StartDate} /> },
-          { title: "Last", cell: (series) => <Moment utc={series.EndDate} /> },
+          { title: "First", cell: (series) => <Timestamp utc={series.StartDate} /> },
+          { title: "Last", cell: (series) => <Timestamp utc={series.EndDate} /> },
           { title: "Action", kind: "actions", cell: deletion },
         ]}
       >
@@ -191,6 +200,7 @@ export function TimeSeries(props: TabProps) {
           needs="write"
           submit="Append"
           call={append}
+          done="The entry is appended."
           fields={[
             { name: "name", label: "Series", value: chosen?.Name, required: true },
             { name: "values", label: "Values", required: true, hint: "Numbers with spaces between them." },

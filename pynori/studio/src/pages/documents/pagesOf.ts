@@ -1,11 +1,25 @@
-// Feeds a table of any length with the documents of a collection. Only the visible pages are fetched and kept.
+// Feeds a table of any length with the documents of a collection or of a query. Only the visible pages are fetched and kept.
 import { useEffect, useState } from "preact/hooks";
 import { type JsonObject, member } from "../../json";
-import { ask, type Call, databasePath, refreshes } from "../../server";
+import { ask, type Call, databasePath, POLL_MS, refreshes } from "../../server";
 
 export const PAGE_SIZE = 100;
 const SCROLL_PAUSE_MS = 60;
 const UNUSUAL_MAX = 40;
+
+/** Builds the request for a page of documents. */
+export type PageCall = (start: number, pageSize: number) => Call;
+
+/** A page of documents. Only that of a query has more than `Results`, and only it may lack them. */
+export interface Page {
+  Results?: JsonObject[];
+  TotalResults?: number;
+  NeedsIndex?: boolean;
+  IsStale?: boolean;
+  IndexName?: string;
+  IndexStatus?: string;
+  IndexedDocuments?: number;
+}
 
 /**
  * Builds the request for a page of a collection. Large documents come shortened, with `@shortened` in their metadata.
@@ -28,50 +42,71 @@ function withUnusual(kept: JsonObject[], usual: JsonObject[], rows: JsonObject[]
   return added.length && kept.length < UNUSUAL_MAX ? [...kept, ...added] : kept;
 }
 
+interface LoadedPage {
+  /** Identifies the list of documents that the page is from. */
+  listKey: string;
+  /** A page that was fetched in another round is out of date. */
+  round: string;
+  rows: JsonObject[];
+  isStale: boolean;
+}
+
 /**
  * Fetches the pages that the table reports through `onSight`, and the one after them. `at` returns a row if it is
- * loaded. The pages are fetched again after a refresh, and when `total` changes, since that moves the rows.
+ * loaded. The pages are fetched again after a refresh, and when `total` changes, since that moves the rows. A page from
+ * a stale index is fetched until the index has caught up.
  */
-export function usePages(database: string, collection: string | undefined, firstPage: JsonObject[], total: number) {
+export function usePages(pageCall: PageCall, firstPage: JsonObject[] | undefined, total: number) {
   const [[from, to], setSight] = useState([0, 0]);
-  const [pages, setPages] = useState(new Map<number, { round: string; rows: JsonObject[] }>());
+  const [pages, setPages] = useState(new Map<number, LoadedPage>());
   const [unusual, setUnusual] = useState<JsonObject[]>([]);
   const [error, setError] = useState<string>();
-  // A page that was fetched under another value of `round` is out of date.
-  const round = `${refreshes()} ${total}`;
+  const listKey = JSON.stringify(pageCall(0, PAGE_SIZE));
+  const round = `${refreshes()} ${total} ${listKey}`;
+
+  /** Fetches one page and keeps it. Pages that are more than three away from the visible ones are dropped. */
+  async function load(page: number, abort: AbortSignal): Promise<LoadedPage | undefined> {
+    const answer = await ask<Page>(pageCall(page * PAGE_SIZE, PAGE_SIZE), abort);
+    if (abort.aborted || answer.isUnreachable) return;
+    setError(answer.value?.NeedsIndex ? "The index of this query was deleted. Reload the page." : answer.error);
+    const rows = answer.value?.Results;
+    if (!rows) return;
+    const loaded = { listKey, round, rows, isStale: Boolean(answer.value?.IsStale) };
+    setPages((last) => new Map([...last].filter(([kept]) => kept >= from - 3 && kept <= to + 3)).set(page, loaded));
+    setUnusual((last) => withUnusual(last, firstPage ?? [], rows));
+    return loaded;
+  }
+
   useEffect(() => {
+    if (!firstPage) return;
     const controller = new AbortController();
-    const timer = setTimeout(async () => {
-      for (let page = Math.max(1, from); page <= to + 1 && page * PAGE_SIZE < total; page++) {
-        if (pages.get(page)?.round === round) continue;
-        const answer = await ask<{ Results: JsonObject[] }>(
-          listing(database, collection, page * PAGE_SIZE, PAGE_SIZE),
-          controller.signal,
-        );
-        if (controller.signal.aborted || answer.isUnreachable) return;
-        setError(answer.error);
-        const rows = answer.value?.Results;
-        if (!rows) return;
-        // Pages that are more than three away from the visible ones are dropped.
-        setPages((last) =>
-          new Map([...last].filter(([loadedPage]) => loadedPage >= from - 3 && loadedPage <= to + 3)).set(page, {
-            round,
-            rows,
-          }),
-        );
-        setUnusual((last) => withUnusual(last, firstPage, rows));
+    const wanted: number[] = [];
+    for (let page = Math.max(1, from); page <= to + 1 && page * PAGE_SIZE < total; page++) {
+      if (pages.get(page)?.round !== round || pages.get(page)?.isStale) wanted.push(page);
+    }
+    let timer = setTimeout(loadAll, SCROLL_PAUSE_MS, wanted);
+    async function loadAll(numbers: number[]) {
+      const stale: number[] = [];
+      for (const page of numbers) {
+        const loaded = await load(page, controller.signal);
+        if (!loaded) return;
+        if (loaded.isStale) stale.push(page);
       }
-    }, SCROLL_PAUSE_MS);
+      if (stale.length) timer = setTimeout(loadAll, POLL_MS, stale);
+    }
     return () => {
       controller.abort();
       clearTimeout(timer);
     };
-  }, [from, to, round]);
+  }, [from, to, round, !firstPage]);
+
+  const pageAt = (page: number) => (pages.get(page)?.listKey === listKey ? pages.get(page) : undefined);
   return {
     error,
     unusual,
+    isStale: Boolean(pageAt(from)?.isStale || pageAt(to)?.isStale),
     at: (index: number) =>
-      (index < PAGE_SIZE ? firstPage : pages.get(Math.floor(index / PAGE_SIZE))?.rows)?.[index % PAGE_SIZE],
+      (index < PAGE_SIZE ? firstPage : pageAt(Math.floor(index / PAGE_SIZE))?.rows)?.[index % PAGE_SIZE],
     onSight: (first: number, end: number) => setSight([Math.floor(first / PAGE_SIZE), Math.floor(end / PAGE_SIZE)]),
   };
 }

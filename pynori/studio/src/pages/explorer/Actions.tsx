@@ -1,0 +1,71 @@
+// The buttons beside the title of a collection: export, delete and create.
+import { counted, queryOf } from "../../format";
+import { Action } from "../../parts/Action";
+import { Download } from "../../parts/Download";
+import type { Started } from "../../parts/Operation";
+import { linkWithin } from "../../route";
+import { type Call, databasePath, post } from "../../server";
+import { may } from "../../session";
+import type { Exploration } from "./exploration";
+import { wholeQuery } from "./queries";
+import { hasConditions, needsQuery } from "./selection";
+
+/** Builds the request for a file with the documents on the screen, in their order. */
+function exportCall({ database, subject, selection }: Exploration, format: string): Call {
+  if (!needsQuery(selection))
+    return {
+      path: databasePath(database, "collections/export", {
+        name: subject.collection,
+        format,
+        pageSize: selection.limit,
+      }),
+    };
+  const body = { Query: wholeQuery(subject, selection), WaitForNonStaleResults: true };
+  return post(databasePath(database, "streams/queries", { format }), body);
+}
+
+interface Props {
+  exploration: Exploration;
+  /** Whether there are documents on the screen, and they are complete. */
+  mayExport: boolean;
+  onDeletion: (started: Started) => void;
+}
+
+export function Actions({ exploration, mayExport, onDeletion }: Props) {
+  const { database, subject, selection, documentCount } = exploration;
+  const { collection } = subject;
+  const showsAll = !hasConditions(selection) && !selection.limit;
+  return (
+    <>
+      {documentCount > 0 && (
+        <span class="joined">
+          {["CSV", "JSON"].map((format) => (
+            <Download
+              label={`Export ${format}`}
+              name={`${collection ?? database}.${format.toLowerCase()}`}
+              call={exportCall(exploration, format.toLowerCase())}
+              disabled={!mayExport}
+            />
+          ))}
+        </span>
+      )}
+      {collection && documentCount > 0 && showsAll && (
+        <Action
+          label="Delete all"
+          kind="danger"
+          needs="write"
+          title={`Delete all ${counted(documentCount, "document")} of ${collection}?`}
+          typeToConfirm={collection}
+          call={{ method: "DELETE", path: databasePath(database, "queries"), body: { Query: queryOf(collection) } }}
+          done=""
+          onDone={onDeletion}
+        />
+      )}
+      {may("write") && (
+        <a class="button primary" href={linkWithin("databases/edit", { collection })}>
+          New document
+        </a>
+      )}
+    </>
+  );
+}

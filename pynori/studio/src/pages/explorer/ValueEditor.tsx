@@ -1,0 +1,165 @@
+// Edits one value of a document. It reads the whole document itself, because a row may be shortened or out of date, and
+// it belongs to the document's id, so it stays when the rows move.
+import { useEffect, useRef, useState } from "preact/hooks";
+import { type Json, parse } from "../../json";
+import { Problem } from "../../parts/basics";
+import { perform } from "../../parts/performing";
+import { ask, databasePath } from "../../server";
+import { confirmDiscarding, useUnsaved } from "../../unsaved";
+import { editable, resultsOf } from "../documents/stored";
+import { Popover } from "./Popover";
+import { SELECTION_ARGUMENTS } from "./selection";
+import { Value, ValueInput } from "./ValueInput";
+import {
+  guardedText,
+  jsonOf,
+  nameOf,
+  type Steps,
+  type Typed,
+  textAt,
+  typedOf,
+  VALUE_TYPES,
+  withTextAt,
+} from "./values";
+
+const SURVIVED_ARGUMENTS = [...SELECTION_ARGUMENTS, "start", "columns", "view", "show"];
+const SAVE_ATTEMPTS_MAX = 5; // while others keep changing other fields
+const CONCURRENCY_STATUS = 409;
+const ONE_LINE_LENGTH_MAX = 60;
+
+/** Returns the stored text of a document, or throws an Error. */
+async function readDocument(database: string, id: string): Promise<string> {
+  const { value, error, status } = await ask<string>({ path: databasePath(database, "docs", { id }), as: "text" });
+  if (status === 404) throw new Error(`${id} has been deleted.`);
+  if (status === CONCURRENCY_STATUS) throw new Error(`${id} is in conflict. Resolve that first.`);
+  if (value === undefined) throw new Error(error);
+  return resultsOf(value)[0];
+}
+
+/**
+ * Writes a value into the present version of a document. If someone else has changed that value since the version
+ * `base`, it writes nothing and returns their version. It throws an Error for any other failure.
+ */
+async function saveValue(database: string, id: string, steps: Steps, json: string, base: string) {
+  for (let attempt = 0; attempt < SAVE_ATTEMPTS_MAX; attempt++) {
+    const stored = await readDocument(database, id);
+    if (guardedText(stored, steps) !== guardedText(base, steps)) return stored;
+    const call = {
+      method: "PUT",
+      path: databasePath(database, "docs", { id }),
+      body: editable(withTextAt(stored, steps, json)),
+      headers: { "If-Match": textAt(stored, ["@metadata", "@change-vector"])! },
+    };
+    const { error, status } = await perform("Save a value", call, `${nameOf(steps)} of ${id} is saved.`);
+    if (!error) return undefined;
+    const isOvertaken = status === CONCURRENCY_STATUS && (await readDocument(database, id)) !== stored;
+    if (!isOvertaken) throw new Error(error);
+  }
+  throw new Error("The document is changing too quickly. Try again.");
+}
+
+function Clash({ theirs, steps }: { theirs: string; steps: Steps }) {
+  const json = textAt(theirs, steps);
+  const isInArray = steps.some((step) => typeof step === "number");
+  return (
+    <p class="error" role="alert">
+      Nothing was saved, because someone else has changed {isInArray ? "the array with this value" : "this value"}. It
+      is now {json === undefined ? "missing" : <Value value={parse(json) as Json} />}.
+    </p>
+  );
+}
+
+export interface Edit {
+  id: string;
+  steps: Steps;
+  anchor: HTMLElement;
+}
+
+interface Props extends Edit {
+  database: string;
+  /** Is set to whether something has been typed. */
+  hasChanges: { current: boolean };
+  onClose: () => void;
+}
+
+export function ValueEditor({ database, id, steps, anchor, hasChanges, onClose }: Props) {
+  const [base, setBase] = useState<{ text: string; typed: Typed }>();
+  const [draft, setDraft] = useState<Typed>();
+  const [state, setState] = useState<{ isBusy?: boolean; error?: string; theirs?: string }>({});
+  const form = useRef<HTMLFormElement>(null);
+  const typed = draft ?? base?.typed;
+  hasChanges.current = typed?.type !== base?.typed.type || typed?.text !== base?.typed.text;
+  useUnsaved(hasChanges.current, SURVIVED_ARGUMENTS);
+  useEffect(() => {
+    readDocument(database, id).then(
+      (text) => setBase({ text, typed: typedOf(textAt(text, steps) ?? '""') }),
+      (error: Error) => setState({ error: error.message }),
+    );
+  }, []);
+  useEffect(() => {
+    const input = form.current!.querySelector<HTMLInputElement>("input, textarea, select");
+    input?.focus();
+    input?.select?.();
+  }, [base]);
+
+  async function save(event: Event) {
+    event.preventDefault();
+    if (!base || !typed || state.isBusy) return;
+    const isUnchanged = !hasChanges.current && !state.theirs && textAt(base.text, steps) !== undefined;
+    if (isUnchanged) return onClose();
+    setState({ isBusy: true, theirs: state.theirs });
+    try {
+      const theirs = await saveValue(database, id, steps, jsonOf(typed), state.theirs ?? base.text);
+      if (theirs) setState({ theirs });
+      else onClose();
+    } catch (error) {
+      setState({ error: (error as Error).message, theirs: state.theirs });
+    }
+  }
+
+  function requestClose() {
+    if (!hasChanges.current || confirmDiscarding()) onClose();
+  }
+
+  // After a clash, Enter does not save: replacing someone else's value takes its own button.
+  const onSubmit = (event: Event) => (state.theirs ? event.preventDefault() : save(event));
+  const firstText = base?.typed.text ?? "";
+  return (
+    <Popover
+      label={`Edit ${nameOf(steps)} of ${id}`}
+      anchor={anchor}
+      onClose={requestClose}
+      isKept={hasChanges.current}
+    >
+      <form ref={form} class="stack" onSubmit={onSubmit}>
+        <p>
+          <strong>{nameOf(steps)}</strong> <span class="quiet">of {id}</span>
+        </p>
+        {typed && (
+          <ValueInput
+            typed={typed}
+            types={VALUE_TYPES}
+            onChange={setDraft}
+            isMultiline={firstText.includes("\n") || firstText.length > ONE_LINE_LENGTH_MAX}
+          />
+        )}
+        {state.theirs && <Clash theirs={state.theirs} steps={steps} />}
+        <Problem error={state.error} />
+        <div class="bar">
+          {state.theirs ? (
+            <button type="button" class="danger" aria-busy={state.isBusy} onClick={save}>
+              Replace their value
+            </button>
+          ) : (
+            <button type="submit" class="primary" disabled={!base} aria-busy={state.isBusy}>
+              Save
+            </button>
+          )}
+          <button type="button" onClick={onClose}>
+            Cancel
+          </button>
+        </div>
+      </form>
+    </Popover>
+  );
+}

@@ -1,0 +1,193 @@
+// Writes the RQL for a selection. A filter means what its chip says: strings are compared with their case, and 1 is not
+// "1", although a plain comparison in RQL ignores both differences.
+import { type FieldSummary, fieldsOf, isTimestamp } from "../../fields";
+import { queryOf, quoted } from "../../format";
+import { type Json, type JsonObject, stringify } from "../../json";
+import { type Filter, isQueryable, needsQuery, type Selection, wordsOf } from "./selection";
+
+const SEARCHED_FIELDS_MAX = 24;
+const PREPARED_FIELDS_MAX = 16;
+const PREPARED_LENGTH_MAX = 100; // characters; longer strings are seldom sorted or compared as a whole
+
+const PLAIN_PATH = /^[A-Za-z_]\w*(\[\])*(\.[A-Za-z_]\w*(\[\])*)*$/;
+const KEYWORDS =
+  /^(all|and|as|asc|between|by|desc|distinct|false|filter|from|group|in|include|limit|load|not|null|offset|or|order|select|true|update|where)$/i;
+const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$/;
+/** The words that the server's standard analyzer leaves out of an index. */
+const STOP_WORDS = new Set(
+  (
+    "a an and are as at be but by for if in into is it no not of on or such that the their then there these they " +
+    "this to was will with"
+  ).split(" "),
+);
+const METADATA_FIELDS = new Map([
+  ["@id", "id()"],
+  ["@collection", "@metadata.@collection"],
+  ["@last-modified", "@metadata.@last-modified"],
+]);
+
+/** The collection that is explored, with what its newest documents tell about it. */
+export interface Subject {
+  collection?: string;
+  fields: FieldSummary[];
+  /** The names of the top-level fields. One with a dot is told from a nested field by quotes. */
+  names: Set<string>;
+}
+
+/** Tells whether RQL can name a member. It has no empty name, and takes a final [] or [0] for the way into an array. */
+export const isNameable = (name: string) => !/^$|\[\d*\](\.|$)/.test(name);
+
+/** Tells whether a column can be filtered and sorted. */
+export const canQuery = ({ names }: Pick<Subject, "names">, path: string) =>
+  isQueryable(path) && (!names.has(path) || isNameable(path));
+
+export function subjectOf(collection: string | undefined, sample: JsonObject[]): Subject {
+  const names = new Set(sample.flatMap(Object.keys));
+  return { collection, names, fields: fieldsOf(sample).filter((field) => canQuery({ names }, field.path)) };
+}
+
+/** Writes a string for RQL, with escapes for the characters that an editor would not show or keep. */
+const stringLiteral = (text: string) =>
+  quoted(text).replace(
+    /[\p{Cc}\u2028\u2029]/gu,
+    (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`,
+  );
+
+export const literal = (value: Json) => (typeof value === "string" ? stringLiteral(value) : stringify(value));
+
+function fieldOf({ names }: Subject, path: string): string {
+  const isPlain = PLAIN_PATH.test(path) && !KEYWORDS.test(path) && !(path.includes(".") && names.has(path));
+  return METADATA_FIELDS.get(path) ?? (isPlain ? path : stringLiteral(path));
+}
+
+function equality(field: string, value: Json): string {
+  if (field === "id()") return `id() = ${literal(value)}`;
+  // `= true` would also find 'true'.
+  if (typeof value === "boolean") return `${field} between ${value} and ${value}`;
+  if (typeof value !== "string" || isTimestamp(value)) return `${field} = ${literal(value)}`;
+  const same = `exact(${field} = ${literal(value)})`;
+  // A string also finds the number or the boolean that it spells.
+  if (NUMBER.test(value) && Number.isFinite(Number(value))) return `${same} and not ${field} = ${value}`;
+  if (/^(true|false)$/i.test(value)) return `${same} and not ${field} between false and true`;
+  return same;
+}
+
+/** Restricts a comparison with a string to strings. The server would compare numbers and booleans by their spelling. */
+const ofStrings = (field: string, condition: string) =>
+  field === "id()" ? condition : `${condition} and not (${field} >= -1e308 or ${field} between false and true)`;
+
+function startsWith(field: string, prefix: string): string {
+  const condition = `startsWith(${field}, ${literal(prefix)})`;
+  const mayBeginOtherType =
+    /^[-\d]/.test(prefix) || ["true", "false"].some((word) => word.startsWith(prefix.toLowerCase()));
+  return mayBeginOtherType ? ofStrings(field, condition) : condition;
+}
+
+/** Writes one range, and not two comparisons, which different items of an array could fulfil. */
+function during(field: string, period: string): string {
+  const [year, month, day] = period.split("-");
+  const lastMonth = month ?? "12";
+  const lastDay = day ?? new Date(Date.UTC(2000 + (Number(year) % 400), Number(lastMonth), 0)).getUTCDate();
+  return `${field} between '${year}-${month ?? "01"}-${day ?? "01"}' and '${year}-${lastMonth}-${lastDay}T23:59:59.9999999'`;
+}
+
+/** Returns the words of a search that no index holds. They are left out of the query, unless there are no others. */
+export const ignoredWordsOf = (text: string) => wordsOf(text).filter((word) => STOP_WORDS.has(word.toLowerCase()));
+
+/** Requires each word of the text in one of the fields. With the `ending` "*", the beginning of a word is enough. */
+function search(fields: string[], text: string, ending: string): string {
+  const significant = wordsOf(text).filter((word) => !STOP_WORDS.has(word.toLowerCase()));
+  const words = significant.length ? significant : wordsOf(text);
+  if (!words.length || !fields.length) return "false";
+  const conditions = words.map((word) => {
+    // In double quotes, a word such as wi-fi is split as it is in the index.
+    const term = /^[\p{L}\p{N}]+$/u.test(word) ? `${word}${ending}` : `"${word}${ending}"`;
+    const alternatives = fields.map((field) => `search(${field}, ${literal(term)})`).join(" or ");
+    return fields.length > 1 ? `(${alternatives})` : alternatives;
+  });
+  return conditions.join(" and ");
+}
+
+function conditionOf(subject: Subject, [path, operator, value = null]: Filter): string {
+  const field = fieldOf(subject, path);
+  if (operator === "missing") return `not exists(${field})`;
+  if (operator === "exists") return `exists(${field})`;
+  if (operator === "=") return equality(field, value);
+  if (operator === "!=") return `not (${equality(field, value)})`;
+  if (operator === "starts") return startsWith(field, `${value}`);
+  if (operator === "words") return search([field], `${value}`, "");
+  if (operator === "during") return during(field, `${value}`);
+  const comparison = `${field} ${operator} ${literal(value)}`;
+  return typeof value === "string" && !isTimestamp(value) ? ofStrings(field, comparison) : comparison;
+}
+
+const depthOf = (path: string) => path.split(/\.|\[\]/).length;
+
+/** Returns the fields that hold plain values, the outermost first. */
+const leavesOf = ({ fields }: Subject) =>
+  fields.filter((field) => field.values.length > 0).toSorted((one, other) => depthOf(one.path) - depthOf(other.path));
+
+/** Returns the paths of the fields that a text search reads. */
+export const searchedPaths = (subject: Subject) =>
+  leavesOf(subject)
+    .filter((field) => field.types.has("string"))
+    .slice(0, SEARCHED_FIELDS_MAX)
+    .map((field) => field.path);
+
+function conditionsOf(subject: Subject, selection: Selection): string[] {
+  const conditions = selection.filters.map((filter) => conditionOf(subject, filter));
+  if (!selection.search) return conditions;
+  const fields = searchedPaths(subject).map((path) => fieldOf(subject, path));
+  return [...conditions, search(fields, selection.search, "*")];
+}
+
+function whereOf(subject: Subject, selection: Selection): string {
+  const conditions = conditionsOf(subject, selection);
+  return conditions.length ? ` where ${conditions.join(" and ")}` : "";
+}
+
+/** Writes the query for a selection, without its limit. Missing values and null come last in both directions. */
+export function unlimitedQuery(subject: Subject, selection: Selection): string {
+  const { order } = selection;
+  const start = queryOf(subject.collection) + whereOf(subject, selection);
+  if (!order) return start;
+  if (order.isDescending) return `${start} order by ${fieldOf(subject, order.path)} desc`;
+  return `${start} order by ${fieldOf(subject, order.path)}${order.path === "@id" ? "" : " nulls last"}`;
+}
+
+/** Writes the query that gives the documents on the screen. */
+export function wholeQuery(subject: Subject, selection: Selection): string {
+  if (!selection.limit) return unlimitedQuery(subject, selection);
+  const order = needsQuery(selection) ? selection.order : { path: "@last-modified", isDescending: true };
+  return `${unlimitedQuery(subject, { ...selection, order })} limit ${selection.limit}`;
+}
+
+/** Writes the query that selects one field of all documents that pass the filters, for `queries/values`. */
+export function valuesQuery(subject: Subject, selection: Selection, path: string): string {
+  // With an alias, a missing field is left out instead of becoming null.
+  let alias = "doc";
+  const paths = [...subject.names, ...selection.filters.map(([filtered]) => filtered)];
+  while (paths.some((other) => other.startsWith(alias))) alias += "_";
+  const value = `${alias}.${fieldOf(subject, path)}`;
+  return `${queryOf(subject.collection)} as ${alias}${whereOf(subject, selection)} select ${value} as Value`;
+}
+
+/** Returns the fields that a new index gets in advance, so that the next filters and orders need no further index. */
+export function preparedFields(subject: Subject): FieldSummary[] {
+  if (!subject.collection) return []; // the documents of several collections share few fields
+  const isShort = (value: Json) => typeof value !== "string" || value.length <= PREPARED_LENGTH_MAX;
+  return leavesOf(subject)
+    .filter((field) => !field.path.includes("[]") && field.values.every(isShort))
+    .slice(0, PREPARED_FIELDS_MAX);
+}
+
+/** Writes a query whose only purpose is that the server creates the index for a selection and the prepared fields. */
+export function indexingQuery(subject: Subject, selection: Selection): string {
+  const conditions = conditionsOf(subject, selection);
+  conditions.push(`exists(${fieldOf(subject, selection.order?.path ?? "@id")})`);
+  for (const { path, types } of preparedFields(subject)) {
+    const exists = `exists(${fieldOf(subject, path)})`;
+    conditions.push(types.has("string") ? `${exists} and exact(${exists})` : exists);
+  }
+  return `${queryOf(subject.collection)} where ${conditions.join(" and ")} limit 0`;
+}
