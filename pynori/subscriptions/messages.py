@@ -28,7 +28,10 @@ from pynori.queries.values import Values
 from pynori.rql.ast import Query
 
 FAILURES = (JavaScriptError, ExpressionError, InvalidQuery)  # for which one document is to blame
-_PROJECTED = b',"@projection":true}}'
+_PROJECTED = b'"@projection":true}}'
+_BARE_METADATA = b'"@metadata":{' + _PROJECTED
+# What a projection has of its document's metadata. With the name of its class, a client would build that class of it.
+_IDENTITY = ("@id", "@change-vector", "@flags", "@last-modified")
 _BEYOND_ASCII = re.compile(r"[^\x00-\x7f]+")
 
 
@@ -69,7 +72,7 @@ class Renderer:
             query, {}, snapshot, database.scripts, {}, database.value_of, database.id
         )
         self._filter = None if query.filter is None else Filter(query, values, scripts, accepts_truthy=True)
-        self._projector = projector_of(query, Sources(values, scripts.runner))
+        self._projector = projector_of(query, Sources(values, scripts.runner, distinct=True))  # for _BARE_METADATA
         self._are_whole = isinstance(self._projector, WholeDocuments)
         are_documents = self._are_whole and not query.source.revisions
         self._includes = Includes(IncludeClause(query), values, scripts.included, are_whole=are_documents)
@@ -96,8 +99,8 @@ class Renderer:
         made: dict[Row, bytes] = {}
         has_includes = includes.wanted
         for row, result in zip(passed, self._projector.render(passed), strict=True):
-            if isinstance(result, bytes) and (self._are_whole or _has_own_metadata(result, row)):
-                made[row] = b'{"Type":"Data","Data":%b}' % result
+            if isinstance(result, bytes) and (self._are_whole or result.endswith(_BARE_METADATA)):
+                made[row] = b'{"Type":"Data","Data":%b}' % (result if self._are_whole else _with_identity(result, row))
                 if has_includes:
                     includes.add(row, result)
             elif result:
@@ -112,7 +115,11 @@ class Renderer:
             if not result.startswith(b"{"):
                 raise InvalidQuery(f"the projection must return an object, got {result[:40].decode(errors='replace')}")
             self._includes.add(row, result)
-            data = {**fields_of(result), METADATA: row.metadata() | {"@projection": True}}
+            fields = fields_of(result)
+            own = decode(fields.get(METADATA, b"null"))
+            kept = {name: own[name] for name in own if name not in _IDENTITY} if isinstance(own, dict) else {}
+            identity = {name: value for name, value in row.metadata().items() if name in _IDENTITY}
+            data = {**fields, METADATA: kept | identity | {"@projection": True}}
             yield encode({"Type": "Data", "Data": data})
 
     def included(self) -> bytes:
@@ -127,10 +134,10 @@ class Renderer:
         return text
 
 
-def _has_own_metadata(result: bytes, row: Row) -> bool:
-    """Whether a projection ends with the metadata of its document."""
+def _with_identity(result: bytes, row: Row) -> bytes:
+    """Add the _IDENTITY of a document, with which its JSON ends, to a projection that ends with _BARE_METADATA."""
     text = row.json or b""
-    return result.endswith(text[text.rfind(b'"@metadata":') : -2] + _PROJECTED)
+    return b"%b%b,%b" % (result[: -len(_PROJECTED)], text[text.rfind(b'"@id":') : -2], _PROJECTED)
 
 
 def failure_message(version: Selected, reason: object) -> bytes:
@@ -149,7 +156,7 @@ def deletion_message(deletion: StreamItem | Departure) -> bytes:
 
 def pair_of(previous: bytes | None, current: bytes | None, head: StreamItem) -> RevisionPair:
     metadata = {
-        "@collection": head.collection, "@change-vector": head.change_vector, "@flags": head.flags, "@id": head.id,
+        "@collection": head.collection, "@id": head.id, "@change-vector": head.change_vector, "@flags": head.flags,
         "@last-modified": head.last_modified,
     }  # fmt: skip
     pair = {"Previous": msgspec.Raw(previous or b"null"), "Current": msgspec.Raw(current or b"null")}

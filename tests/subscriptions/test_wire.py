@@ -177,3 +177,32 @@ def test_a_function_may_return_any_truthy_value(run, monkeypatch, condition, ids
             assert [result["@metadata"]["@id"] for result in tried["Results"]] == ids
 
     run(main())
+
+
+@pytest.mark.parametrize(
+    ("query", "own_metadata"),
+    [
+        ("from Users as u select { Foo: 1, Name: u.Name }", {}),
+        ("from Users select Name", {}),
+        ("declare function f(u) { return [{ Name: u.Name }] } from Users as u select f(u)", {}),
+        ("from Users as u select { Name: u.Name, '@metadata': { Tag: 1, '@id': 'other' } }", {"Tag": 1}),
+        (
+            "declare function f(u) { return u } from Users as u select f(u)",
+            {"@collection": "Users", "Raven-Clr-Type": "U"},
+        ),
+    ],
+)
+def test_a_projection_does_not_carry_the_class_of_its_document(query: str, own_metadata: dict, run: Callable) -> None:  # noqa: F811
+    async def main() -> None:
+        async with opened_api() as api:
+            user = {"Name": "V", "@metadata": {"@collection": "Users", "Raven-Clr-Type": "U"}}
+            await api.json("PUT", f"{DB}/docs?id=a", user, 201)
+            stored = (await api.json("GET", f"{DB}/docs?id=a"))["Results"][0]["@metadata"]
+            await api.json("PUT", f"{DB}/subscriptions", {"Name": "s", "Query": query}, 201)
+            received = await api.door.send(text_of(HEADER, {"SubscriptionName": "s"}, {"Type": "Other"}), end=False)
+            message, _ = json.JSONDecoder().raw_decode(received.decode(), received.index(b'{"Type":"Data"'))
+            identity = {name: stored[name] for name in ("@id", "@change-vector", "@last-modified")}
+            assert message["Data"]["Name"] == "V"
+            assert message["Data"]["@metadata"] == own_metadata | identity | {"@projection": True}
+
+    run(main())
