@@ -217,7 +217,7 @@ class BodyLowering(ValueLowering):
         return [Assign(each.name, old) for each in kept], self.converted(self.value(value, environment), type_), kept
 
     def out(self, node: ast.Out, environment: Environment) -> Value:
-        self.fail("'out' is supported only in TryGetValue and TryParse", node.place)
+        self.fail("'out' is supported only in TryGetValue, TryParse and Uri.TryCreate", node.place)
 
     def tried(
         self, value: Expression, holds: Expression | None, out: ast.Out, type_: str, within: Environment

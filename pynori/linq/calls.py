@@ -18,7 +18,7 @@ from pynori.expr import regex, tree
 from pynori.expr.compile import compile
 from pynori.expr.fold import fold
 from pynori.expr.tree import Expression, Literal, Member, Variable
-from pynori.linq import functions, library
+from pynori.linq import functions, host, library
 from pynori.linq.ast import Place
 from pynori.linq.parser import parse_at
 from pynori.linq.scope import Closure, Environment, Known, Option, Scope, Value
@@ -28,6 +28,10 @@ COUNT_FIELD: Final = "@count"  # of a partial result: how many mapped rows it st
 NATIVE: Final = Option("Native", "")  # the class of the engine's functions, which only the library can name
 ENGLISH: Final = Option("the culture en-US", "en-US")
 FIELD_OPTIONS: Final = frozenset(("Storage", "Indexing", "TermVector"))  # members of CreateFieldOptions
+# The ways in which a definition gets an instance of one of these classes.
+MAKES_INSTANCE: Final = re.compile(
+    r"\bnew\s+(?:System\.)?(Uri|Version)\b|\b(Uri|Version|TimeZoneInfo)\.(?:TryCreate|TryParse|Parse|Find\w+|Utc)\b"
+)
 # The arguments `stored` and `analyzed` of CreateField as its options.
 FIELD_FLAGS: Final = library.Method(
     ("stored", "analyzed"),
@@ -46,6 +50,22 @@ class CallLowering(Scope):
         self.count: Expression | None = None
         self.has_regex = "Regex" in text  # so any value may be one
         self.later_keys: set[str] = set()  # the parameters of ThenBy
+        self.instance_classes: set[str] = set()  # those of MAKES_INSTANCE, so any value may be of them
+        self.note_instances(text)
+
+    def note_instances(self, text: str) -> None:
+        self.instance_classes |= {match[1] or match[2] for match in MAKES_INSTANCE.finditer(text)}
+
+    def property_of(self, target: Value, name: str, place: Place) -> Value:
+        """A member of a value. If that may be a Uri or a time zone, which are strings, it decides at run time."""
+        may_be_hosted = any(name in host.STRING_MEMBERS.get(class_, ()) for class_ in self.instance_classes)
+        if not may_be_hosted or isinstance(target, Known) or target == Variable(tree.INPUT):
+            return self.member(target, name, place)
+        owner = Variable(self.fresh("owner"))
+        is_string = tree.Call("starts_with", (owner, Literal("")), terms=True)
+        hosted = tree.Call("host", (Literal("string_member"), owner, Literal(name)), position=place.position)
+        either = tree.Conditional(is_string, hosted, Member(owner, name, position=place.position))
+        return self.once({owner.name: self.force(target)}, either, place)
 
     # ---- the library
 
@@ -142,12 +162,16 @@ class CallLowering(Scope):
 
     # ---- regular expressions
 
-    def regex(self, arguments: Sequence[Value], place: Place) -> Literal:
+    def regex(self, arguments: Sequence[Value], place: Place) -> Expression:
         """The code for a pattern, perhaps options, and perhaps a time limit, in whose place the steps count."""
-        pattern = fold(self.force(arguments[0])) if arguments else None
+        if not arguments:
+            self.fail("a Regex needs a pattern", place)
+        pattern = cast("Expression", fold(self.force(arguments[0])))
         options = arguments[1] if arguments[1:] else Option("RegexOptions", 0)
         if not (isinstance(pattern, Literal) and isinstance(pattern.value, str) and _kind(options) == "RegexOptions"):
-            self.fail("the pattern and the options of a Regex must be constants", place)
+            if isinstance(pattern, Literal) and not isinstance(pattern.value, str):
+                self.fail("the pattern of a Regex must be a string", place)
+            return tree.Call("host", (Literal("regex_code"), pattern, self.force(options)), position=place.position)
         try:
             return Literal(regex.regex_code(pattern.value, int(cast("Option", options).value)), place.position)
         except ValueError as error:
@@ -159,6 +183,7 @@ class CallLowering(Scope):
             text = fold(self.force(arguments[0]))
             if isinstance(text, Literal) and isinstance(text.value, str):
                 return Literal(regex.escaped(text.value), place.position)
+            return tree.Call("host", (Literal("escaped"), self.force(arguments[0])), position=place.position)
         count = 3 if name == "Replace" else 2
         made = None
         if len(arguments) >= count:

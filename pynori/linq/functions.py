@@ -10,6 +10,8 @@ import sys
 from decimal import Decimal
 from typing import Final
 
+from pynori_core.expressions import UNICODE_CATEGORIES
+
 from pynori.expr import regex, tree
 from pynori.expr.tree import Call, Cast, Coalesce, Compare, Expression, Index, Literal, Mark
 
@@ -119,6 +121,10 @@ STATIC: Final[dict[str, tuple[str, int, int]]] = {
     "Math.Sqrt": ("square_root", 1, 1),
     "Math.Atan2": ("atan2", 2, 2),
     **{f"Math.{name}": (name.lower(), 1, 1) for name in ("Log", "Log10", "Exp", "Sin", "Cos", "Tan", "Asin", "Acos")},
+    **{f"Math.{name}": (name.lower(), 1, 1) for name in ("Log2", "Sinh", "Cosh", "Tanh")},
+    "Math.Cbrt": ("cube_root", 1, 1),
+    "Char.GetUnicodeCategory": ("unicode_category", 1, 1),
+    "CharUnicodeInfo.GetUnicodeCategory": ("unicode_category", 1, 1),
     "Enumerable.Range": ("range", 2, 2),
     "KeyValuePair.Create": ("pair", 2, 2),
     "DateOnly.FromDateTime": ("cast:day", 1, 1),
@@ -142,7 +148,7 @@ OPTIONS: Final[dict[str, tuple[str, int | str]]] = {
         "CultureInfo.InvariantCulture", "CultureInfo.CurrentCulture", "NumberFormatInfo.InvariantInfo",
         "DateTimeFormatInfo.InvariantInfo", "NumberStyles.Any", "NumberStyles.Float", "NumberStyles.Integer",
         "NumberStyles.Number", "DateTimeStyles.None", "DateTimeStyles.RoundtripKind",
-        "DateTimeStyles.AdjustToUniversal", "MidpointRounding.ToEven",
+        "DateTimeStyles.AdjustToUniversal", "MidpointRounding.ToEven", "UriKind.Absolute",
     ), (IGNORED, "")),
     **{f"{type_}.{name}{case}": (case or IGNORED, name + case)
        for type_ in ("StringComparison", "StringComparer")
@@ -155,6 +161,7 @@ OPTIONS: Final[dict[str, tuple[str, int | str]]] = {
     **{f"CalendarWeekRule.{name}": ("CalendarWeekRule", days)
        for name, days in (("FirstDay", 1), ("FirstFourDayWeek", 4), ("FirstFullWeek", 7))},
     **{f"DateTimeKind.{name}": ("DateTimeKind", name) for name in ("Unspecified", "Utc", "Local")},
+    **{f"NormalizationForm.Form{name}": ("NormalizationForm", f"NF{name}") for name in ("C", "D", "KC", "KD")},
 }  # fmt: skip
 
 
@@ -196,6 +203,9 @@ CONSTANTS: Final[dict[str, Expression]] = {
         ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"))},
     **{f"Encoding.{name}": Literal(name)
        for name in ("UTF8", "Default", "ASCII", "Latin1", "Unicode", "BigEndianUnicode", "UTF32")},
+    "TimeZoneInfo.Utc": Literal("UTC"),
+    **{f"Uri.UriScheme{name}": Literal(name.lower()) for name in ("Http", "Https", "Ftp", "File", "Mailto")},
+    **{f"UnicodeCategory.{name}": Literal(name) for name in map(bytes.decode, UNICODE_CATEGORIES.values())},
     **{f"FieldStorage.{name}": Literal(name) for name in ("Yes", "No")},
     **{f"FieldIndexing.{name}": Literal(name) for name in ("No", "Search", "Exact", "Highlighting", "Default")},
     **{f"FieldTermVector.{name}": Literal(name)
@@ -209,11 +219,23 @@ DEFAULTS: Final[dict[str, Expression]] = {
     "Guid": CONSTANTS["Guid.Empty"],
 }
 
+HASHES: Final = ("MD5", "SHA1", "SHA256", "SHA384", "SHA512")
+# Applications often have classes and extension methods with these names, and then mean their own.
+OVERRIDABLE_CLASSES: Final = frozenset((
+    "Uri", "UriKind", "Version", "TimeZoneInfo", "CharUnicodeInfo", "UnicodeCategory", "NormalizationForm",
+    "BitConverter", *HASHES,
+))  # fmt: skip
+OVERRIDABLE_METHODS: Final = frozenset((
+    "IsMatch", "Match", "Matches", "Result", "Normalize", "IsNormalized", "GetBytes", "GetByteCount", "GetString",
+    "ComputeHash", "GetUtcOffset", "IsDaylightSavingTime", "IsInvalidTime", "IsAmbiguousTime", "Chunk", "ToLookup",
+))  # fmt: skip
+
 # Names of classes in C#'s own spelling.
 CLASSES: Final[dict[str, str]] = {
     "string": "String", "int": "Int32", "long": "Int64", "short": "Int16", "byte": "Byte", "double": "Double",
     "float": "Single", "decimal": "Decimal", "bool": "Boolean", "char": "Char", "object": "Object",
     **{name: name for name in (*EXTENSION_CLASSES, "Object", "ISOWeek", "Tuple", "NoTracking", "Regex", "Enum")},
+    **{name: name for name in OVERRIDABLE_CLASSES},
     **{name: name for name in (path.partition(".")[0] for path in (*STATIC, *OPTIONS, *CONSTANTS))},
 }  # fmt: skip
 NAMESPACE_ROOTS: Final = frozenset(("System", "Raven"))

@@ -19,7 +19,7 @@ from pynori.expr.tree import Assign, Block, Call, Expression, Literal, Variable
 from pynori.linq import ast, functions, library
 from pynori.linq.bodies import BodyLowering, Frame
 from pynori.linq.calls import in_library
-from pynori.linq.scope import Environment, Option, Value
+from pynori.linq.scope import Closure, Environment, Option, Value
 from pynori.linq.sources import Member, Sources
 from pynori.linq.statements import item_type, plain_type
 from pynori.linq.values import class_of, method_as_lambda, path_of
@@ -37,6 +37,8 @@ class HelperLowering(BodyLowering):
         self.types = {}
         self.sources = Sources(sources)
         self.has_regex |= self.sources.mention("Regex")
+        for source in sources.values():
+            self.note_instances(source)
         self.routines: dict[Member, tree.Routine] = {}
         self.constants: dict[Member, Value] = {}
         self.waiting: list[Member] = []  # whose routines are still empty
@@ -130,7 +132,9 @@ class HelperLowering(BodyLowering):
     def helper_class(self, node: ast.Expression, environment: Environment) -> str | None:
         """The class of the sources that an expression names."""
         path = path_of(node)
-        if not path or path[0] in environment or path[-1] in functions.CLASSES or in_library(environment):
+        if not path or path[0] in environment or in_library(environment):
+            return None
+        if path[-1] in functions.CLASSES and path[-1] not in functions.OVERRIDABLE_CLASSES:
             return None
         return path[-1] if path != ["this"] and self.sources.has_class(path[-1]) else None
 
@@ -210,8 +214,10 @@ class HelperLowering(BodyLowering):
         self, function: ast.Access, target: Value, arguments: Sequence[Value], environment: Environment
     ) -> Value:
         depth = self.depth
-        may_be_own = function.name in ("IsMatch", "Match", "Matches", "Result") and not isinstance(target, Literal)
-        if may_be_own and (extensions := self.extensions(function.name, environment)):
+        is_built_in = isinstance(target, Literal) or any(isinstance(each, Option | Closure) for each in arguments)
+        may_be_own = function.name in functions.OVERRIDABLE_METHODS and not is_built_in
+        extensions = self.extensions(function.name, environment) if may_be_own else []
+        if any(extension.takes(1 + len(arguments)) for extension in extensions):
             return self.call(extensions, [target, *arguments], function.place)
         try:
             made = self.typed_method(function, target, arguments, environment) if self.is_typed(environment) else None
@@ -249,6 +255,9 @@ class HelperLowering(BodyLowering):
             parsed = self.from_library(f"try {class_}", values, place)
             type_ = Literal(tree.CASTS[functions.CASTS[class_]])
             return self.tried(self.force(parsed or Call("try_cast", (*values, type_))), None, out, class_, environment)
+        if (class_, function.name) in (("Uri", "TryCreate"), ("Version", "TryParse")) and len(values) == 1:
+            parsed = self.from_library(f"try {class_}", values, place)
+            return self.tried(self.force(parsed or Literal(None)), None, out, "", environment)
         if function.name != "TryGetValue" or len(values) != 1:
             return self.out(out, environment)
         owner, key = Variable(self.fresh("owner")), Variable(self.fresh("key"))

@@ -2,8 +2,8 @@
 
 A declaration names a method of a value (its first parameter), `Class.Method`, `new Class`, or `this.Function`. A
 parameter may have a kind: `Func1` and `Func2` take a lambda with so many parameters, the others are those of
-`functions.OPTIONS`. `Native.name(...)` calls a function of the engine. A call computes each argument once. Here null
-stays null in every cast and in all arithmetic.
+`functions.OPTIONS`. `Native.name(...)` calls a function of the engine, and `Native.host` one of `host.py`.
+A call computes each argument once. Here null stays null in every cast and in all arithmetic.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
-from pynori.linq.functions import CASTS
+from pynori.linq.functions import CASTS, HASHES
 
 _STRINGS: Final = {
     **{f"{name}(s, part, IgnoreCase c)": f"s.ToLower().{name}(part.ToLower())"
@@ -55,6 +55,63 @@ _STRINGS: Final = {
     "Guid.Parse(s)": """s == null || s.Length == 36 && s.Split('-').Length == 5 ? s.ToLower()
         : Native.fail("the string is not a Guid of 36 characters")""",
     "new Guid(s)": "Guid.Parse(s)",
+    "Normalize(s)": "s.Normalize(NormalizationForm.FormC)",
+    "Normalize(s, NormalizationForm form)": 'Native.host("normalize", s, form)',
+    "IsNormalized(s)": "s.IsNormalized(NormalizationForm.FormC)",
+    "IsNormalized(s, NormalizationForm form)": "s.Normalize(form) == s",
+    **{f"{name}.GetUnicodeCategory(s, at)": "Char.GetUnicodeCategory(s[at])" for name in ("Char", "CharUnicodeInfo")},
+    "new Uri(s)": 'Native.host("absolute_uri", s)',
+    "new Uri(first, relative)": 'Native.host("combined_uri", first, relative)',
+    "Uri.EscapeDataString(s)": 'Native.host("escape_data", s)',
+    "Uri.UnescapeDataString(s)": 'Native.host("unescape_data", s)',
+    "new Version(s)": "Version.Parse(s)",
+    "new Version(major, minor)": "new Version(major, minor, -1, -1)",
+    "new Version(major, minor, build)": "new Version(major, minor, build, -1)",
+    "new Version(Major, Minor, Build, Revision)": "new { Major, Minor, Build, Revision }",
+    "Version.Parse(s)": """s == null ? s : new[] { Native.host("version_parts", s) }.Select(parts => parts == null
+        ? Native.fail("the string is not a version") : new Version(parts[0], parts[1], parts[2], parts[3]))[0]""",
+}  # fmt: skip
+
+# An array of bytes is a list of integers. An Encoding and a hash algorithm are their names.
+_BYTES: Final = {
+    "GetBytes(encoding, s)": 'Native.host("encode", encoding, s)',
+    "GetByteCount(encoding, s)": "encoding.GetBytes(s).Length",
+    "GetString(encoding, bytes)": 'Native.host("decode", encoding, bytes)',
+    "GetString(encoding, bytes, start, count)": "encoding.GetString(bytes.Skip(start).Take(count))",
+    "Convert.ToBase64String(bytes)": 'Native.host("to_base64", bytes)',
+    "Convert.FromBase64String(s)": 'Native.host("from_base64", s)',
+    "Convert.ToHexString(bytes)": 'Native.host("to_hex", bytes, "")',
+    "Convert.ToHexStringLower(bytes)": "Convert.ToHexString(bytes).ToLower()",
+    "Convert.FromHexString(s)": 'Native.host("from_hex", s)',
+    "BitConverter.ToString(bytes)": 'Native.host("to_hex", bytes, "-")',
+    "ComputeHash(algorithm, bytes)": 'Native.host("digest", algorithm, bytes)',
+    **{f"{name}.Create()": f'"{name.lower()}"' for name in HASHES},
+    **{f"{name}.HashData(bytes)": f"{name}.Create().ComputeHash(bytes)" for name in HASHES},
+}  # fmt: skip
+
+# A TimeZoneInfo is its id. The local zone is UTC. ISO 8601 has 27 characters, then a Z or six more for an offset.
+_ZONES: Final = {
+    "TimeZoneInfo.FindSystemTimeZoneById(id)": 'Native.host("zone_id", id)',
+    "TimeZoneInfo.ConvertTime(at, zone)":
+        """at.ToString("o").Length > 28 ? at.ToOffset(zone.GetUtcOffset(at))
+        : TimeZoneInfo.ConvertTimeFromUtc(at, zone)""",
+    "TimeZoneInfo.ConvertTime(at, source, zone)":
+        "TimeZoneInfo.ConvertTimeFromUtc(TimeZoneInfo.ConvertTimeToUtc(at, source), zone)",
+    "TimeZoneInfo.ConvertTimeBySystemTimeZoneId(at, zone)": "TimeZoneInfo.ConvertTime(at, zone)",
+    "TimeZoneInfo.ConvertTimeBySystemTimeZoneId(at, source, zone)": "TimeZoneInfo.ConvertTime(at, source, zone)",
+    "TimeZoneInfo.ConvertTimeFromUtc(at, zone)":
+        'Native.moment(Native.host("utc_to_clock", zone, ((DateTime) at).Ticks), zone.ToUpper() == "UTC")',
+    "TimeZoneInfo.ConvertTimeToUtc(at)": "at.ToUniversalTime()",
+    "TimeZoneInfo.ConvertTimeToUtc(at, zone)": """at.ToString("o").Length > 27 ? at.ToUniversalTime()
+        : Native.moment(Native.host("clock_to_utc", zone, ((DateTime) at).Ticks), true)""",
+    "GetUtcOffset(zone, at)": """TimeSpan.FromTicks(Native.host(
+        at.ToString("o").Length > 27 ? "offset_at_utc" : "offset_at_clock", zone, ((DateTime) at).Ticks))""",
+    "IsDaylightSavingTime(zone, at)": """Native.host(
+        at.ToString("o").Length > 27 ? "is_daylight_at_utc" : "is_daylight_at_clock", zone, ((DateTime) at).Ticks)""",
+    "IsInvalidTime(zone, at)":
+        'at.ToString("o").Length == 27 && Native.host("is_skipped_clock", zone, ((DateTime) at).Ticks)',
+    "IsAmbiguousTime(zone, at)": """Native.host("is_repeated_clock", zone,
+        (at.ToString("o").Length > 27 ? TimeZoneInfo.ConvertTimeFromUtc(at, zone) : (DateTime) at).Ticks)""",
 }  # fmt: skip
 
 _NUMBERS: Final = {
@@ -176,6 +233,10 @@ _SEQUENCES: Final = {
     "ToDictionary(items, Func1 key)": "items.ToDictionary(key, x => x)",
     "ToDictionary(items, Func1 key, Func1 value)":
         "items == null ? items : Native.dictionary(items.Select(x => Native.pair(key(x), value(x))))",
+    "ToLookup(items, Func1 key)": "Native.lookup(items.GroupBy(key))",
+    "ToLookup(items, Func1 key, Func1 part)": "Native.lookup(items.GroupBy(key, part))",
+    "Chunk(items, size)":
+        "items.Select((x, i) => new { x, i }).GroupBy(p => p.i / size, p => p.x).Select(g => g.Select(x => x))",
     "ContainsValue(items, value)": "items.Any(x => x.Value == value)",
     "new KeyValuePair(key, value)": "Native.pair(key, value)",
     **{f"{maker}({items})": f"new {{ {items} }}" for maker in ("new Tuple", "Tuple.Create")
@@ -267,7 +328,17 @@ _HELPERS: Final = {
     **{f"try {name}(s)": f"s.Parse{method}(null)" for name, method in (("Int32", "Int"), ("Int16", "Short"))},
     **{f"try {name}(s)": f"""TryConvert<{name}>(((string) s).Replace({change}))"""
        for name, change in (("Double", '",", ""'), ("Decimal", '",", ""'))},
+    "try Uri(s)": 'Native.host("absolute_uri_or_null", s)',
+    "try Version(s)": 'Native.host("version_parts", s) == null ? null : Version.Parse(s)',
     "try DateTime(s)": "TryConvert<DateTime>(s) ?? TryConvert<DateTime>(s.Replace(' ', 'T'))",
+}  # fmt: skip
+
+
+# In a definition that makes versions, any value may be one.
+_VERSIONS: Final = {
+    **{f"version ToString(x{count})": f"""x.Major == null || x.Revision == null ? x.ToString({count[2:]})
+        : string.Join(".", new[] {{ x.Major, x.Minor, x.Build, x.Revision }}{kept})"""
+       for count, kept in (("", ".Where(n => n >= 0)"), (", count", ".Take(count)"))},
 }  # fmt: skip
 
 
@@ -290,11 +361,12 @@ def _declared(declaration: str, body: str) -> tuple[tuple[str, ...], Method]:
     return (name, *(kind for kind, _ in parameters)), Method(tuple(each for _, each in parameters), body)
 
 
+_PUBLIC: Final = _STRINGS | _BYTES | _NUMBERS | _TIMES | _ZONES | _SEQUENCES | _EXTENSIONS
 # By the name, and the kind of each argument: "" for a value.
-METHODS: Final = dict(_declared(*each) for each in (_STRINGS | _NUMBERS | _TIMES | _SEQUENCES | _EXTENSIONS).items())
+METHODS: Final = dict(_declared(*each) for each in _PUBLIC.items())
 NAMES: Final = frozenset(name for name, *_ in METHODS)
 # Those that the lowering asks for itself, under a name with a space.
-INNER_METHODS: Final = dict(_declared(*each) for each in (_REGEX | _HELPERS).items())
+INNER_METHODS: Final = dict(_declared(*each) for each in (_REGEX | _HELPERS | _VERSIONS).items())
 
 _DATE_PARTS: Final = {"yyyy": "1", "MM": "1", "dd": "1", "HH": "0", "mm": "0", "ss": "0", "fff": "0"}
 

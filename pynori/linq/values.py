@@ -69,7 +69,7 @@ class ValueLowering(CallLowering):
     def access(self, node: ast.Access, environment: Environment) -> Value:
         class_ = class_of(node.target, environment)
         if class_ is None:
-            return self.member(self.lower(node.target, environment), node.name, node.place)
+            return self.property_of(self.lower(node.target, environment), node.name, node.place)
         path = f"{class_}.{node.name}"
         if path in functions.OPTIONS:
             return Option(*functions.OPTIONS[path])
@@ -237,6 +237,8 @@ class ValueLowering(CallLowering):
         name, place = function.name, function.place
         if in_library(environment):
             return self.method(name, target, arguments, place)
+        if name == "ToString" and "Version" in self.instance_classes and not any(map(_is_format, arguments)):
+            return self.from_library("version ToString", [target, *arguments], place) or self.found("", name, place)
         if name == "CompareTo" and self.is_string(target) and len(arguments) == 1:
             return self.static_method("String", "Compare", [target, *arguments], place)
         return self.of_regex(name, target, arguments, place) or self.method(name, target, arguments, place)
@@ -267,6 +269,11 @@ class ValueLowering(CallLowering):
         if isinstance(environment.get(name), Closure):
             return self.apply(environment[name], node.place, *arguments)
         return self.index_function(name, arguments, node.type_argument, node.place)
+
+
+def _is_format(argument: Value) -> bool:
+    """Whether an argument of ToString is anything but a number of parts, as a Version takes it."""
+    return not (isinstance(argument, Literal) and type(argument.value) is int)
 
 
 def _by_position(call: ast.Invocation) -> tuple[ast.Expression, ...]:

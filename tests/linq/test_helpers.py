@@ -83,7 +83,7 @@ def test_a_reduce_gives_a_helper_all_rows_of_a_group() -> None:
         ("int G() { return 1; }", 6, "local function"),
         ("return F(1, 2);", 8, "does not take 2 arguments"),
         ("return x is string s;", 13, "a pattern with a type"),
-        ("return Regex.IsMatch(x, x);", 13, "must be constants"),
+        ("return Regex.IsMatch(x, 5);", 13, "must be a string"),
         ('return Regex.IsMatch(x, "(a");', 13, "expected ')' at offset 2"),
         ('return Regex.IsMatch(x, "(?(a)b)");', 13, "not supported"),
         ('return Regex.IsMatch(x, "((){999}){999}");', 13, "too large"),

@@ -141,7 +141,7 @@ REFUSED = [
     ("docs.Select(u => u.a ? new { u.b } : new { u.c })", 1, 22, "the same fields"),
     ("docs.Select(u => u.a ? new { u.b } : u.c)", 1, 22, "end with 'new { }'"),
     ("docs.Select(u => new { a = DateTime.Now })", 1, 36, "Cannot use DateTime.Now"),
-    ("docs.Select(u => new { a = Regex.IsMatch(u.a, u.b) })", 1, 33, "must be constants"),
+    ("docs.Select(u => new { a = Regex.IsMatch(u.a, 5) })", 1, 33, "must be a string"),
     ("docs.Select(u => new { a = u.a.ToString(new CultureInfo(\"de\")) })", 1, 41, "the culture must be"),
     ("docs.Select(u => new { a = u.a.ToString(\"C2\") })", 1, 31, "the format 'C2'"),
     ("docs.Select(u => new { a = u.a.ToString(\"0.0;(0.0)\") })", 1, 31, "the format '0.0;(0.0)'"),

@@ -1,3 +1,4 @@
+from collections.abc import Callable
 from typing import Any, NamedTuple, final
 
 from pynori_core.documents import DocumentSnapshot
@@ -10,6 +11,9 @@ OPERATIONS: dict[str, tuple[int, str]]
 FUNCTIONS: dict[str, tuple[int, int, int]]
 PROPERTIES: dict[str, int]
 MATCH_PROPERTIES: dict[str, int]
+# What the function `host` calls, by name. The caller fills it. An argument is an int, a string, or bytes for a sequence.
+HOST_FUNCTIONS: dict[str, Callable[..., object]]
+UNICODE_CATEGORIES: dict[str, bytes]  # the names in .NET, by Unicode's abbreviations
 
 class Boosted(NamedTuple):
     """A value that counts more, or less, in rankings."""

@@ -190,7 +190,23 @@ cdef int value_order(Work* work, const FieldValue* left, const FieldValue* right
         # memcmp may answer any number, INCOMPARABLE among them.
         order = compare_bytes(left.text, left.size, right.text, right.size)
         return order_of(order < 0, order > 0)
-    return 0 if list_equal(work, left, right, flags, 0) else INCOMPARABLE
+    return 0 if list_equal(work, left, right, flags, 0) else record_order(work, left, right, flags)
+
+
+cdef int record_order(Work* work, const FieldValue* left, const FieldValue* right, uint32_t flags) noexcept nogil:
+    """Order unequal records with the same plain members by the first that differs, as tuples and versions are."""
+    cdef size_t index
+    cdef int order
+    if left.kind != VALUE_RECORD or right.kind != VALUE_RECORD or left.number != right.number or (
+            left.size != right.size):
+        return INCOMPARABLE
+    for index in range(left.size):
+        if order_class(&list_items(left)[index]) >= 5:
+            break
+        order = value_order(work, &list_items(left)[index], &list_items(right)[index], flags)
+        if order != 0:
+            return order
+    return INCOMPARABLE
 
 
 cdef int value_sort_order(Work* work, const FieldValue* left, const FieldValue* right) noexcept nogil:

@@ -41,6 +41,10 @@ cdef int call_function(Work* work, int function, uint32_t flags, const FieldValu
             order = -1 if is_nothing(first) else 1
         set_integer(out, -1 if order < 0 else 1 if order > 0 else 0)
         return OK
+    if function == CALL_HOST:
+        return call_host(work, arguments, count, out)
+    if function == CALL_CONTAINS and is_lookup(first):
+        return call_other(work, CALL_CONTAINS_KEY, flags, arguments, out)
     if function >= CALL_RANGE:
         return call_other(work, function, flags, arguments, out)
     if function == CALL_REVERSE and first.kind == FIELD_STRING:
@@ -81,6 +85,10 @@ cdef int call_other(Work* work, int function, uint32_t flags, const FieldValue* 
         return call_regex(work, function, arguments, out)
     if function == CALL_GUID:
         return guid_of(work, arguments, out)
+    if function == CALL_LOOKUP:
+        return lookup_of(work, arguments, out)
+    if function == CALL_UNICODE_CATEGORY:
+        return unicode_category(work, arguments, out)
     if function == CALL_CULTURE_KEY:
         return culture_key(work, arguments, flags & COMPARE_IGNORE_CASE, out)
     if function == CALL_FLAT:

@@ -17,9 +17,11 @@ FUNCTIONS = {
         ("intersect", 2, 2), ("except", 2, 2), ("element_at", 2, 2), ("in", 1, ARGUMENTS_MAX),
         ("all_in", 1, ARGUMENTS_MAX), ("exists", 1, 1), ("terms", 1, 1), ("pad_left", 3, 3), ("pad_right", 3, 3),
         ("character_is", 2, 2), ("moment", 2, 2), ("round_away", 1, 2), ("log", 1, 1), ("log10", 1, 1), ("exp", 1, 1),
-        ("sin", 1, 1), ("cos", 1, 1), ("tan", 1, 1), ("asin", 1, 1), ("acos", 1, 1), ("atan2", 2, 2), ("range", 2, 2),
+        ("sin", 1, 1), ("cos", 1, 1), ("tan", 1, 1), ("asin", 1, 1), ("acos", 1, 1), ("atan2", 2, 2), ("log2", 1, 1),
+        ("cube_root", 1, 1), ("sinh", 1, 1), ("cosh", 1, 1), ("tanh", 1, 1), ("range", 2, 2),
         ("pair", 2, 2), ("dictionary", 1, 1), ("contains_key", 2, 2), ("try_cast", 2, 2), ("fail", 1, 1),
-        ("flat", 1, 1), ("culture_key", 1, 1), ("guid", 1, 1), ("match", 2, 2), ("match_pieces", 2, 2),
+        ("flat", 1, 1), ("culture_key", 1, 1), ("guid", 1, 1), ("lookup", 1, 1), ("unicode_category", 1, 1),
+        ("host", 1, 4), ("match", 2, 2), ("match_pieces", 2, 2),
         ("next_match", 1, 1), ("match_result", 2, 2), ("mutable", 2, 2), ("add", 2, 2), ("remove", 2, 2),
         ("remove_at", 2, 2), ("refill", 2, 2), ("set_item", 3, 3), ("mutable_kind", 1, 1),
     ), 1)

@@ -395,6 +395,23 @@ cdef int dictionary_of(Work* work, const FieldValue* pairs, FieldValue* out) noe
     return code
 
 
+cdef int lookup_of(Work* work, const FieldValue* groups, FieldValue* out) noexcept nogil:
+    """A group has its key and its items where an entry has its key and its value."""
+    cdef size_t index
+    cdef int code = list_of(work, groups, out)
+    if code != OK:
+        return code
+    for index in range(out.size):
+        if list_items(out)[index].kind != VALUE_GROUP:
+            return work_fail_kind(work, b"expected a group, got %s", &list_items(out)[index])
+    out.kind = VALUE_DICTIONARY
+    return OK
+
+
+cdef inline bint is_lookup(const FieldValue* value) noexcept nogil:
+    return value.kind == VALUE_DICTIONARY and value.size != 0 and list_items(value).kind == VALUE_GROUP
+
+
 cdef int dictionary_side(Work* work, const FieldValue* dictionary, size_t side, FieldValue* out) noexcept nogil:
     """The keys (side 0) or the values (1)."""
     cdef size_t index

@@ -1,7 +1,8 @@
 """Functions of numbers."""
 
 from libc.math cimport (
-    acos, asin, atan2, ceil, cos, exp, fabs, floor, log, log10, nearbyint, pow, round as round_away, sin, sqrt, tan,
+    acos, asin, atan2, cbrt, ceil, cos, cosh, exp, fabs, floor, log, log2, log10, nearbyint, pow, round as round_away,
+    sin, sinh, sqrt, tan, tanh,
 )
 from libc.stdint cimport int64_t
 
@@ -78,4 +79,14 @@ cdef double real_function(int function, double x, double y) noexcept nogil:
         return asin(x)
     if function == CALL_ACOS:
         return acos(x)
+    if function == CALL_LOG2:
+        return log2(x)
+    if function == CALL_CUBE_ROOT:
+        return cbrt(x)
+    if function == CALL_SINH:
+        return sinh(x)
+    if function == CALL_COSH:
+        return cosh(x)
+    if function == CALL_TANH:
+        return tanh(x)
     return atan2(x, y)

@@ -25,7 +25,7 @@ cdef enum ValueKind:               # of FieldValue.kind, beyond FieldKind
     VALUE_GROUP = 21               # `text`: two FieldValues, the key and the list
     VALUE_ENTRY = 22               # `text`: two FieldValues, name and value of an object's property
     VALUE_MARKED = 23              # `text`: a MarkedValue; only what emits may meet it
-    VALUE_DICTIONARY = 24          # as a list, of VALUE_ENTRYs with different keys
+    VALUE_DICTIONARY = 24          # as a list, of VALUE_ENTRYs with different keys; a lookup has VALUE_GROUPs
     VALUE_WEEKDAY = 25             # `integer`: 0 for Sunday to 6
     VALUE_MUTABLE = 26             # `text`: a Mutable, which begins with its contents: a list, dictionary or string
 
