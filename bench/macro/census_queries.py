@@ -54,6 +54,7 @@ CONDITIONS = {
     "exact()": query("from Customers where exact(Address.City = $city) limit 10"),
     "regex()": query("from Customers where regex(Email, $pattern) limit 10"),
     "intersect()": query(f"{PRODUCTS} where intersect(Category = $category, Tags = $tag) limit 10"),
+    "when()": query(f"{ORDERS} where Store = $store and when($total > 0, Total > $total) limit 10"),
     "now()": query(f"{ORDERS} where Store = $store and OrderedAt < now() limit 10"),
     "today()": query(f"{ORDERS} where Store = $store and OrderedAt < today() limit 10"),
     "cmpxchg() in where": query(f"{ORDERS} where Customer = cmpxchg($email)"),

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Hashable
+from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from pynori_core.plans import PreparedResult
 
-from pynori.queries.prepared.cache import PreparedQueries, QueryBody, Shape
+from pynori.queries.prepared.cache import PreparedQueries, QueryBody, Shape, ShapeKey
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
@@ -46,7 +46,7 @@ class DirectQueries(PreparedQueries):
             outcome = self.try_run(body)
         return outcome.body if isinstance(outcome, PreparedResult) else None
 
-    def add_shape(self, key: Hashable) -> None:
+    def add_shape(self, key: ShapeKey) -> None:
         self._run_on_loop(partial(super().add_shape, key))
 
     def refresh(self, shape: Shape, body: QueryBody, metadata_only: bool) -> bool:

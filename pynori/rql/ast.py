@@ -342,7 +342,7 @@ class Query:
 
     includes: paths, and calls of counters, timeseries, cmpxchg, revisions, highlight, explanations, timings.
     skip, take: of `limit skip, take`, `limit take`, `limit take offset skip`.
-    text: as it was parsed.
+    text: as it was parsed. when_tests: the first argument of each `when()`; see optional.py.
     """
 
     source: Source
@@ -359,6 +359,7 @@ class Query:
     take: Value | None = None
     filter_limit: Value | None = None
     text: str = field(default="", compare=False, repr=False)
+    when_tests: tuple[Expression, ...] = field(default=(), compare=False, repr=False)
 
 
 # ---------------------------------------------------------------- reading a tree

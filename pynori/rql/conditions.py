@@ -23,6 +23,7 @@ from pynori.rql.ast import (
     Path,
     SelectField,
     split_path,
+    walk,
 )
 from pynori.rql.functions import FUNCTIONS, SPELLINGS, Argument, Role, names_of
 from pynori.rql.reader import RESERVED, TokenReader
@@ -37,17 +38,21 @@ _PLACES: Final = tuple(f"{name}(" for name in names_of(Role.PLACE))  # how a quo
 class ConditionParser(TokenReader):
     """Reads expressions. `declared`: the names of the functions that the query declares."""
 
-    __slots__ = ("declared",)
+    __slots__ = ("declared", "is_in_test", "when_tests")
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
         self.declared: set[str] = set()
+        self.when_tests: list[Expression] = []
+        self.is_in_test = False  # of a `when()`, where values stand in the place of fields
 
     def boolean(self, node: Expression) -> Expression:
         """The node, if it can be true or false."""
         if isinstance(node, Comparison | And | Or | Not | Call | In | Between):
             return node
         if isinstance(node, Literal) and isinstance(node.value, bool):
+            return node
+        if isinstance(node, Parameter) and self.is_in_test:
             return node
         if isinstance(node, Path):
             raise self.failed("an operator (=, !=, <, <=, >, >=, in, all in, between)")
@@ -135,7 +140,7 @@ class ConditionParser(TokenReader):
 
     def _left_side(self, node: Expression) -> Expression:
         """The left side of a comparison: a field or a function, never a value. A text in quotes is a field."""
-        if isinstance(node, Path | Call):
+        if isinstance(node, Path | Call) or self.is_in_test:
             return node
         if isinstance(node, Literal) and isinstance(node.value, str) and node.value:
             return Path(split_path(node.value), True, node.position)
@@ -274,6 +279,8 @@ class ConditionParser(TokenReader):
         self.deeper()
         self.index += 2
         arguments: list[Expression] = []
+        if name == "when" and name not in self.declared and not self.at(")"):
+            arguments.append(self._when_test())
         while not self.at(")"):
             if arguments:
                 self.expect(",")
@@ -286,6 +293,17 @@ class ConditionParser(TokenReader):
         if function is not None and arguments and function.argument(0) in (Argument.PLACE, Argument.DISTANT):
             arguments[0] = self._unquoted_call(arguments[0])
         return Call(name, tuple(arguments), start)
+
+    def _when_test(self) -> Expression:
+        """The first argument of `when()`: a condition on parameters and literals."""
+        self.is_in_test = True
+        test = self.boolean(self.condition())
+        self.is_in_test = False
+        for node in walk(test):
+            if isinstance(node, Path | Call):
+                raise self.failed_at(node, "a parameter or a literal: the first argument of when() tests no documents")
+        self.when_tests.append(test)
+        return test
 
     def argument(self) -> Expression:
         """A condition, an operand, either with a name; or the words `and`, `or` alone (how `search` joins terms)."""

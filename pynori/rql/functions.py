@@ -116,6 +116,7 @@ _ROWS: Final = (
     _filter("exact", "a condition", Argument.EXACT),
     _condition("verbatim", "a condition", Argument.EXACT),
     _filter("boost", "a condition and a number", Argument.CONDITION, Argument.VALUE),
+    _filter("when", "a test of parameters and a condition", Argument.OTHER, Argument.CONDITION),  # rql/optional.py
     _condition("intersect", "conditions", Argument.CONDITION, repeats=True),
     _filter("regex", "a field and a string", Argument.FIELD, Argument.VALUE),
     _condition("search", "a field, a string, and optionally `and` or `or`",

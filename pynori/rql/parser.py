@@ -122,6 +122,7 @@ class Parser(ExpressionParser):
             take,
             found.get("filter_limit"),
             self.text,
+            tuple(self.when_tests),
         )
 
     def _check_clauses(self) -> None:

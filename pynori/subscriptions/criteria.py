@@ -89,6 +89,7 @@ def _refuse_clauses(query: Query) -> None:
         "group by": query.group_by,
         "order by": query.order_by,
         "update": query.update,
+        "when()": query.when_tests,
         "distinct": query.select is not None and query.select.distinct,
         "limit": query.skip or query.take or query.filter_limit,
         **{f"include {each.name}()": each.name not in _INCLUDED for each in query.includes if isinstance(each, Call)},

@@ -46,7 +46,7 @@ ARGUMENTS = {
     "search": "Body, 'tea'", "spatial.circle": "5, 1, 1", "custom": "Name, 'Sorter'", "highlight": "Body, 20, 1",
     "explanations": "", "suggest": "Name, 'tee'", "spatial.wkt": "Spot", "spatial.distance": "Name, 'POINT(1 1)'",
     "getMetadata": "g", "vector.search": "Taste, 'AACAPw=='", **dict.fromkeys(EMBEDDINGS, "Taste"),
-    "timeseries": "'Heat'",
+    "timeseries": "'Heat'", "when": "$absent = null, Name = 'Tea'",
 }  # fmt: skip
 SHAPES = {"spatial.wkt": "'POINT(1 1)'", "spatial.point": "1, 1"}
 

@@ -324,6 +324,7 @@ class CacheEntry:
     index_changes: int | None
     stale_index: object
     stale_progress: object
+    find_variant: Callable[[dict[str, Any]], CacheEntry | None] | None
     read_outside_state: Callable[[], object] | None
     outside_state: object
     backoff: int

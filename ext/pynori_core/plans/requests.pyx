@@ -63,6 +63,9 @@ cdef class CacheEntry:
     cdef public object stale_progress  # its `progress` at that time
     cdef public object read_outside_state      # returns what the etag depends on that needs no commit to change
     cdef public object outside_state           # its result at that time. Most shapes have None in both
+    # A shape with `when()` has an entry for each outcome of its tests. In its place, the cache has one whose function
+    # takes the parameters and returns that entry, or None if there is none yet. Most shapes have None here.
+    cdef public object find_variant
     # After a declined run, the shape is not tried for a number of requests.
     cdef public uint64_t backoff       # that number; 0 after a successful run
     cdef public uint64_t skips_left
@@ -345,15 +348,16 @@ cdef Call call_from_body(PreparedRequests requests, bytes body, bint metadata_on
     # A text without literals is its own shape, and need not be scanned.
     call.shape = call.text
     call.entry = requests.cache.get((call.text, options))
-    if call.entry is not None:
-        return call
-    call.shape = lifted(call.text, call.parameters)
-    key = (call.shape, options)
-    call.entry = requests.cache.get(key)
     if call.entry is None:
-        requests.add_shape(key)
-        return None
-    return call
+        call.shape = lifted(call.text, call.parameters)
+        key = (call.shape, options)
+        call.entry = requests.cache.get(key)
+        if call.entry is None:
+            requests.add_shape(key)
+            return None
+    if (<CacheEntry>call.entry).find_variant is not None:
+        call.entry = (<CacheEntry>call.entry).find_variant(call.parameters)
+    return None if call.entry is None else call
 
 
 cdef bint call_attach_query(PreparedRequests requests, Call call) except -1:

@@ -21,6 +21,7 @@ from pynori.queries.values import Values
 from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Query, SourceKind, is_call, is_id
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, is_a
+from pynori.rql.optional import Outcomes, choose_clauses, evaluate_tests
 from pynori.runtime.cache import LruCache
 from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
@@ -75,6 +76,8 @@ class Plan:
 
 def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
     """The plan of a query. Raises InvalidQuery for what no plan can answer."""
+    if query.when_tests:
+        query = _with_chosen_clauses(query, evaluate_tests(query, values.parameters))
     page = page_of(query, request, values)
     source = query.source
     if source.revisions:
@@ -137,6 +140,21 @@ def _needs_of(query: Query) -> tuple[Query, AutoIndexDefinition | None, tuple[st
         known = query, with_group_fields(query), needs, reasons
         _known_needs.put(id(query), known)
     return known[1:]
+
+
+# The results of `_with_chosen_clauses`. A repeated choice gives the same tree, whose needs are then known.
+_known_choices = LruCache[tuple[int, Outcomes], tuple[Query, Query]](RQL_CACHED_QUERIES)
+
+
+def _with_chosen_clauses(query: Query, outcomes: Outcomes) -> Query:
+    """Return the query without `when()`. Raises InvalidQuery for a wrong call, also in a clause that is left out."""
+    key = (id(query), outcomes)
+    known = _known_choices.get(key)
+    if known is None or known[0] is not query:
+        check_calls(query)
+        known = query, choose_clauses(query, outcomes)
+        _known_choices.put(key, known)
+    return known[1]
 
 
 def _collection(query: Query) -> str | None:

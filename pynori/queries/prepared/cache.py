@@ -9,8 +9,11 @@ adding a shape, planning it, and backing off from one that is declined. Slow sha
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
+import re
 from collections import deque
+from collections.abc import Hashable
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -19,7 +22,7 @@ import msgspec
 from pynori_core.base import EngineError
 from pynori_core.plans import CacheEntry, Call, NotNative, PreparedRequests, PreparedResult
 
-from pynori.errors import OperationCanceled
+from pynori.errors import InvalidQuery, OperationCanceled
 from pynori.js.scripts import ScriptWouldBlock
 from pynori.limits import (
     QUERY_BRIEF_MS,
@@ -36,12 +39,14 @@ from pynori.queries.match.native import DECLINED, require
 from pynori.queries.prepared.plan import PreparedPlan
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.service import etag_seed, time_read_by
+from pynori.rql.optional import evaluate_tests
+from pynori.rql.parser import parse
 from pynori.runtime.clock import Clock, SystemClock, wire_time
 from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable
+    from collections.abc import Callable
 
     from pynori.documents.database import Database
     from pynori.documents.series.configuration import Configuration
@@ -50,6 +55,7 @@ if TYPE_CHECKING:
     from pynori.queries.running import RunningQueries
     from pynori.queries.threads import QueryThreads
     from pynori.queries.values import CompareExchange
+    from pynori.rql.ast import Query
     from pynori.runtime.scheduling.turns import Turns
 
 SLOW_MS: Final = 0.4  # a shape with more CPU time on average runs in threads, on all cores
@@ -58,6 +64,11 @@ BACKOFF_MAX: Final = 255  # requests between two tries of a shape that is declin
 
 DECLINING_ERRORS: Final = (*DECLINED, EngineError)
 DECODING_ERRORS: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, OverflowError)
+
+CALLS_WHEN: Final = re.compile(r"\bwhen\b", re.IGNORECASE)
+
+# The text of a shape and the options of its requests, or else such a key and the outcomes of its `when()` tests.
+ShapeKey = tuple[Hashable, Hashable]
 
 
 class QueryBody(msgspec.Struct, rename="pascal", gc=False):
@@ -79,7 +90,7 @@ class ClusterValues(NamedTuple):
     """How queries read the compare-exchange values of their database."""
 
     find: CompareExchange
-    raft_index: Callable[[], int]  # returns the last entry of the cluster's log that this node has applied
+    raft_index: Callable[[], int]  # returns an index of the cluster's log since which the values have not changed
 
 
 class Shape(CacheEntry):
@@ -149,13 +160,32 @@ class PreparedQueries(PreparedRequests):
         self._time_series_names = time_series_names
         self._debug = debug
 
-    def add_shape(self, key: Hashable) -> None:
+    def add_shape(self, key: ShapeKey) -> None:
         """Note a new shape, which is planned if it comes again. A full cache drops its oldest shape."""
         self._database.owner.check()
         if len(self.cache) >= QUERY_SHORT_TEXTS:
             oldest_key = next(iter(self.cache))
             del self.cache[oldest_key]
-        self.cache[key] = Shape()
+        shape = Shape()
+        text = key[0]
+        if isinstance(text, str) and CALLS_WHEN.search(text):
+            with contextlib.suppress(InvalidQuery):
+                if (query := parse(text)).when_tests:
+                    shape.find_variant = partial(self._find_variant, key, query)
+        self.cache[key] = shape
+
+    def _find_variant(self, key: ShapeKey, query: Query, parameters: dict[str, Any]) -> CacheEntry | None:
+        """Return the entry for the clauses that `when()` keeps with these parameters, or None if it is new."""
+        if any(name.startswith("$") for name in parameters):  # only the general path takes this spelling
+            return None
+        try:
+            variant_key = (key, evaluate_tests(query, parameters))
+        except InvalidQuery:
+            return None
+        variant = self.cache.get(variant_key)
+        if variant is None:
+            self.add_shape(variant_key)
+        return variant
 
     def back_off(self, shape: Shape) -> None:
         """Note a declined attempt, and send the next requests of the shape to the general path: 1, 3, 7 and so on."""
