@@ -295,6 +295,7 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/indexes/performance", index_statistics.performance, READ),
     Route("GET", "/databases/{db}/indexes/progress", index_statistics.progress, READ),
     Route("GET", "/databases/{db}/indexes/reduce-tree", index_trials.reduce_tree, READ),
+    audited(Route("POST", "/databases/{db}/indexes/replace", index_administration.replace, WRITE)),
     Route("GET", "/databases/{db}/indexes/rolling", indexes.rolling, READ),
     audited(whole("POST", "/databases/{db}/indexes/set-lock", index_administration.set_lock, WRITE)),
     audited(whole("POST", "/databases/{db}/indexes/set-priority", index_administration.set_priority, WRITE)),

@@ -343,9 +343,14 @@ class AutoIndexDefinition:
 def to_build(need: AutoIndexDefinition, existing: Iterable[AutoIndexDefinition]) -> AutoIndexDefinition:
     """Return the definition to build for a query that no index covers.
 
-    It is merged with the existing definitions of its kind, as far as INDEX_GROUP_SUMS_MAX allows.
+    It is merged with the existing definitions of its kind, as far as INDEX_GROUP_SUMS_MAX allows. A field for
+    `search()` or `exact()` is also kept plain, so that a later comparison or sort by it needs no second build.
     """
-    built = need
+    fields = {
+        name: replace(auto_field, plain=True) if auto_field.search or auto_field.exact else auto_field
+        for name, auto_field in need.fields.items()
+    }
+    built = replace(need, fields=fields)
     for definition in existing:
         if definition.same_kind(need):
             wider = built.merged(definition)

@@ -13,6 +13,8 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from typing import Any
 
+import msgspec
+
 from pynori import limits
 from pynori.errors import CompilationError, InvalidArgument
 from pynori.indexes.fields import ALL_FIELDS, FieldOptions, choice
@@ -62,6 +64,7 @@ class IndexDefinition:
     deployment_mode: str = "Parallel"
     analyzers: Mapping[str, str] = field(default_factory=dict)  # the code of registered ones that fields ask for
     archived: str = ARCHIVED_RULES[0]
+    compound_fields: tuple[tuple[str, ...], ...] = ()  # a hint for RavenDB, which is kept but changes no entry
 
     @classmethod
     def from_json(cls, given: Mapping[str, Any], name: str | None = None) -> IndexDefinition:
@@ -89,6 +92,7 @@ class IndexDefinition:
                 choice(given.get("DeploymentMode"), DEPLOYMENT_MODES, "Parallel", "DeploymentMode"),
                 _texts(given, "Analyzers"),
                 choice(given.get(ARCHIVED), ARCHIVED_RULES, ARCHIVED_RULES[0], ARCHIVED),
+                _compound_fields(given.get("CompoundFields")),
             ).checked()
         except ValueError as error:
             raise InvalidArgument(f"Index '{index_name}': {error}") from None
@@ -136,6 +140,7 @@ class IndexDefinition:
             "DeploymentMode": self.deployment_mode,
             # Left out by default, so that definitions which were stored without it stay the same.
             **({} if self.archived == ARCHIVED_RULES[0] else {ARCHIVED: self.archived}),
+            **({"CompoundFields": [list(names) for names in self.compound_fields]} if self.compound_fields else {}),
             "Type": self.type,
             "IndexType": self.type,
             "SourceType": self.source_type,
@@ -192,6 +197,16 @@ class IndexDefinition:
         return any("loadattachment" in text.lower() for text in (*self.maps, *self.additional_sources.values()))
 
     @property
+    def reduce_creates_fields(self) -> bool:
+        """Whether the results of its reduce may have dynamic fields. A script can pass on those of its maps."""
+        if self.reduce is None:
+            return False
+        if not is_script(self.maps[0]):
+            return "CreateField" in self.reduce
+        texts = (self.reduce, *self.maps, *self.additional_sources.values())
+        return any("createField" in text or "$name" in text for text in texts)
+
+    @property
     def keeps_empty(self) -> bool:
         """Whether the index keeps an entry without fields, so that a query for everything finds its document.
 
@@ -230,6 +245,8 @@ class IndexDefinition:
 
     def differs_from(self, other: IndexDefinition) -> bool:
         """Whether it would change anything to put this definition over the other one. The state does not count."""
+        if self.compound_fields != other.compound_fields:
+            return True
         return not self.same_content(other) or (self.lock_mode, self.priority) != (other.lock_mode, other.priority)
 
     def renamed(self, name: str) -> IndexDefinition:
@@ -364,3 +381,10 @@ def _assemblies(given: object) -> tuple[Mapping[str, Any], ...]:
     if not isinstance(given, Sequence) or not all(isinstance(assembly, Mapping) for assembly in given):
         raise ValueError("'AdditionalAssemblies' must be a list of objects")
     return tuple(dict(assembly) for assembly in given)
+
+
+def _compound_fields(given: object) -> tuple[tuple[str, ...], ...]:
+    try:
+        return msgspec.convert(given or (), tuple[tuple[str, ...], ...])
+    except msgspec.ValidationError:
+        raise ValueError("'CompoundFields' must be a list of lists of field names") from None

@@ -38,6 +38,8 @@ Field = tuple[str, Any, FieldOptions | None]
 BOOST = "#boost"
 # The key, in the index's metadata, of the names of the fields to which this module has written a list.
 LISTS_KEY = "lists"
+# Before the id of a reduce's result, the key in the index's metadata of the dynamic fields that it stores.
+STORED_PREFIX = "stored/"
 CREATED = (DynamicField, WithOptions)  # what CreateField gives
 _NESTED = (dict, list)
 _SCALARS = frozenset((str, float, bool, type(None)))
@@ -134,11 +136,14 @@ class EntryWriter:
         else:
             self._writer.delete(document_id)
 
-    def put_reduced(self, key: str, entry: Entry, json: bytes) -> None:
-        """Replace the entry of a group; `json` is its document."""
-        inputs = [self._entry(entry)[0]]
+    def put_reduced(self, key: str, entry: Entry, json: bytes) -> bytes | None:
+        """Replace the entry of a group; `json` is its document. Return its stored dynamic fields as JSON, if any."""
+        taken, stored = self._entry(entry)
+        inputs = [taken]
         self._writer.put(key, inputs, [json])
         self.vectors.placed(key, inputs)
+        dynamic = {name: value for name, value in stored.items() if name not in entry}
+        return encode(dynamic) if dynamic else None
 
     def plain_number(self, name: str) -> int | None:
         """The number of a field that holds plain values; None when it is not indexed, or kept in another way."""

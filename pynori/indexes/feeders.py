@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
 
 # Of a definition, what changes in place.
-IN_PLACE = ("LockMode", "Priority", "State", "DeploymentMode")
+IN_PLACE = ("LockMode", "Priority", "State", "DeploymentMode", "CompoundFields")
 
 
 def make_feeder(

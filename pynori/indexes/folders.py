@@ -25,7 +25,7 @@ from pynori.runtime import log
 from pynori.runtime.folders import finish_removal, leftovers, remove_folder
 from pynori.security.keys import Key
 
-FORMAT = 4  # of what indexes hold: FORMAT.md says what has changed
+FORMAT = 5  # of what indexes hold: FORMAT.md says what has changed
 OWNER_KEY = "owner"
 HIDDEN = "."
 DAMAGED = ".damaged-"

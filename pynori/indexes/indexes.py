@@ -275,7 +275,9 @@ class Indexes:
         return await self._set([name], "State", "Disabled" if disabled else "Normal")
 
     async def _set(self, names: list[str], property_name: str, value: str) -> int:
-        raft_index = await self._record.set(names, property_name, value)
+        """A replacement shares its definition in the record with the index that it will replace."""
+        defined_names = [name if (index := self.get(name)) is None else index.definition.name for name in names]
+        raft_index = await self._record.set(defined_names, property_name, value)
         await self.reconcile()
         return raft_index
 
@@ -306,8 +308,19 @@ class Indexes:
                     self._start(index)
             return index in self._workers
 
-    async def reset(self, name: str) -> None:
-        """Build an index anew. Its entries are gone at once. Raises IndexDoesNotExist."""
+    async def replace_now(self, name: str) -> None:
+        """Put the replacement of an index in its place, however far it has come. Raises IndexDoesNotExist."""
+        async with self._turn:
+            key = self.find(name).definition.name.lower()
+            if key not in self._replacements:
+                raise IndexDoesNotExist(f"Could not find side-by-side index for '{name}'.")  # in RavenDB's words
+            replacement = self._replacements.pop(key)
+            self._exchange(key, replacement)
+            replacement.move()
+            self._moved(replacement)
+
+    async def reset(self, name: str, *, side_by_side: bool = False) -> None:
+        """Rebuild an index. Its entries are gone at once, unless it is side by side. Raises IndexDoesNotExist."""
         async with self._turn:
             index = self.find(name)
             if index.is_replacement:
@@ -315,7 +328,10 @@ class Indexes:
             key = index.definition.name.lower()
             fresh = await self._opener.make(self._record.wanted().get(key, index.definition))
             await self._give_way(key)
-            self._exchange(key, fresh)
+            if side_by_side and index.store is not None and index.state != "Error":
+                self._add_replacement(key, fresh)
+            else:
+                self._exchange(key, fresh)
 
     # ------------------------------------------------------------ waiting
 
@@ -401,14 +417,28 @@ class Indexes:
         for key, definition in wanted.items():
             if key not in self._indexes:
                 await self._begin(key, definition, [each for each in found if each.owner.name.lower() == key])
-            elif _can_continue_as(self._indexes[key], definition):
+            elif _can_continue_as(self._indexes[key], definition) and not self._is_rebuilt(key, definition):
                 await self._drop_replacement(key)
                 self._update(self._indexes[key], definition)
             else:
                 await self._replace(key, definition)
+            if key in self._replacements:
+                self._share_controls(self._indexes[key], definition)
         for key in [each for each in self._indexes if each not in wanted]:
             await self._give_way(key)
             self._exchange(key, None, self._covering_successor(self._indexes[key], wanted))
+
+    def _is_rebuilt(self, key: str, definition: Definition) -> bool:
+        """Whether an index is being built for this definition, as after a side-by-side reset."""
+        replacement = self._replacements.get(key)
+        return replacement is not None and _same_content(replacement.definition, definition)
+
+    def _share_controls(self, serving: Index, wanted: Definition) -> None:
+        """Give an index the lock mode and the priority of its replacement."""
+        before = serving.definition
+        if (before.lock_mode, before.priority) != (wanted.lock_mode, wanted.priority):
+            serving.definition = dataclasses.replace(before, lock_mode=wanted.lock_mode, priority=wanted.priority)
+            serving.move()
 
     async def _begin(self, key: str, definition: Definition, found: list[Environment]) -> None:
         """Open or make an index that is not open yet. found: the environments of its name."""

@@ -251,7 +251,7 @@ class ScriptMaps:
                 mapped.rows = outcome.entries
             else:
                 try:
-                    mapped.entries = [[_script_field(each) for each in entry_fields(one)] for one in outcome.entries]
+                    mapped.entries = [[script_field(each) for each in entry_fields(one)] for one in outcome.entries]
                 except ValueError as error:  # a number in it is beyond a double
                     made.append(InvalidJson(f"an entry cannot be read: {error}"))
                     continue
@@ -339,7 +339,8 @@ def followed(references: Iterable[tuple[str, str | None]]) -> list[str]:
     return [id for id, collection in references if id and collection != COMPARE_EXCHANGE]
 
 
-def _script_field(each: EntryField) -> Field:
+def script_field(each: EntryField) -> Field:
+    """Convert a field that a script has given for the entry writer."""
     value = each.value
     if each.is_spatial:
         if isinstance(each.spatial, str):

@@ -10,7 +10,8 @@ import re
 from collections.abc import Mapping
 from typing import Any, Final
 
-from pynori.indexes.folders import FORMAT, Owner
+from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.folders import Owner
 
 # Constructs of maps and reduces whose entries changed in format 4.
 _CHANGED_IN_4: Final = re.compile(
@@ -20,11 +21,15 @@ _CHANGED_IN_4: Final = re.compile(
 _MAKES_LISTS: Final = re.compile(
     r"\[\s*\]|List\b|ToArray|\.(?:Split|Append|Prepend)\b|\b[Ss]elect\b.*\b[Ss]elect", re.DOTALL
 )
+# Constructs by which C# may order tuples.
+_ORDERS: Final = re.compile(r"(?i:order|sort)|\b(?:Min|Max|Compare)")
 
 
 def is_outdated(owner: Owner) -> bool:
     """Whether the index has to be rebuilt."""
-    return owner.format < 3 or (owner.format < FORMAT and _differs_in_4(owner.definition))
+    if owner.format < 3 or (owner.format < 4 and _differs_in_4(owner.definition)):
+        return True
+    return owner.format < 5 and _differs_in_5(owner.definition)
 
 
 def wrote_unflagged_output(owner: Owner) -> bool:
@@ -47,3 +52,14 @@ def _differs_in_4(definition: Mapping[str, Any]) -> bool:
     )
     is_special |= any("analyzers" in name.lower() for name in definition["Configuration"])
     return is_special or any(map(_CHANGED_IN_4.search, texts)) or bool(not is_script and _MAKES_LISTS.search(reduce))
+
+
+def _differs_in_5(definition: Mapping[str, Any]) -> bool:
+    """Return whether a stored definition may give other entries in format 5 than in 4."""
+    if "MapFields" in definition:
+        fields = definition["MapFields"].values()
+        paths = [*definition["MapFields"], *definition["GroupByFields"], *(field["Path"] for field in fields)]
+        return any("[]." in path for path in paths)
+    static = IndexDefinition.from_json(definition, "")
+    texts = " ".join((*static.maps, static.reduce or "", *static.additional_sources.values()))
+    return static.reduce_creates_fields or ("Tuple" in texts and _ORDERS.search(texts) is not None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from dataclasses import replace
 from typing import Any, Protocol
 
 from pynori.indexes.auto import AutoIndexDefinition
@@ -44,6 +45,12 @@ class IndexRecord:
         """
         definition = IndexDefinition.from_json(given).with_analyzers(self.analyzers())
         check_names(definition.name, definition.configuration)
+        if definition.compound_fields:
+            static, _ = self._definitions.index_tables(self._database)
+            stored = next((each for name, each in static.items() if name.lower() == definition.name.lower()), {})
+            # Earlier releases have dropped them, and applications deploy the definition of a locked index again.
+            if stored.get("LockMode") == "LockedError" and "CompoundFields" not in stored:
+                return replace(definition, compound_fields=())
         return definition
 
     def analyzers(self) -> Mapping[str, str]:

@@ -18,7 +18,7 @@ from pynori.indexes.auto_feeder import PLAIN as PLAIN
 from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder as AutoReduceFeeder
 from pynori.indexes.auto_reduce_feeder import GroupFeeder, plain_fields, result_of
 from pynori.indexes.definition import IndexDefinition
-from pynori.indexes.entries import EntryWriter
+from pynori.indexes.entries import STORED_PREFIX, EntryWriter
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
 from pynori.indexes.maps import MapInput, Maps
 from pynori.indexes.output import OutputWriter
@@ -64,6 +64,7 @@ class StaticReduceFeeder(GroupFeeder):
         self.loaded_collections = maps.loaded_collections
         self.reads_values = maps.reads_values
         self.declared_fields = reducer.declared_fields
+        self._creates_fields = definition.reduce_creates_fields
         self._is_new = False  # nothing was ever committed to this index
         self._entries: EntryWriter | None = None
         self._rows: dict[str, ProgramRows | None] = {}  # by lower-case collection
@@ -128,7 +129,7 @@ class StaticReduceFeeder(GroupFeeder):
         results_json: list[bytes] = []
         if group.result is not None:
             try:
-                results_json = self._put_group(group.entry_id, group.result)
+                results_json = self._put_group(writer, group.entry_id, group.result)
             except (PynoriError, ValueError) as error:
                 result.refuse("", "Reduce", str(error))
         end = len(results_json)
@@ -137,13 +138,16 @@ class StaticReduceFeeder(GroupFeeder):
             end = 1
         while self._reducer.fans_out and writer.delete(result_id(group.entry_id, end)):
             end += 1
+        if self._creates_fields:
+            for number in range(len(results_json), end):
+                writer.set_meta(STORED_PREFIX + result_id(group.entry_id, number), None)
         if self._output is not None:
             for number in range(end):
                 self._output.put(
                     result_id(group.id, number), results_json[number] if number < len(results_json) else None
                 )
 
-    def _put_group(self, id: str, row: bytes) -> list[bytes]:
+    def _put_group(self, writer: IndexWriter, id: str, row: bytes) -> list[bytes]:
         """Put the entries of a group; returns their JSON."""
         assert self._entries is not None
         if self._plain:
@@ -152,7 +156,10 @@ class StaticReduceFeeder(GroupFeeder):
                 return [json]
         results = self._reducer.entries(row)
         for number, (entry, json) in enumerate(results):
-            self._entries.put_reduced(result_id(id, number), entry, json)
+            key = result_id(id, number)
+            stored = self._entries.put_reduced(key, entry, json)
+            if self._creates_fields:
+                writer.set_meta(STORED_PREFIX + key, stored)
         return [json for _, json in results]
 
     def put(

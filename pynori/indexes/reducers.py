@@ -13,14 +13,16 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.encoding import Document
+from pynori_core.expressions import DynamicField, WithOptions
 from pynori_core.reduce import ProgramReduce, ProgramRows
 
 from pynori.errors import CompilationError, JavaScriptError, OperationFailed, PynoriError, from_engine
 from pynori.expr import tree
 from pynori.indexes.definition import IndexDefinition
-from pynori.indexes.maps import LinqMaps, Maps, creates_fields
+from pynori.indexes.fields import FieldOptions
+from pynori.indexes.maps import LinqMaps, Maps, creates_fields, script_field
 from pynori.js.engine import ProgramRunner
-from pynori.js.index_scripts import JavaScriptReduce
+from pynori.js.index_scripts import DYNAMIC_FIELDS, EntryField, JavaScriptReduce, dynamic_fields
 from pynori.linq.lower import parse_reduce
 from pynori.linq.marks import with_marks
 from pynori.linq.reduces import INPUT, RESULTS_FIELD
@@ -133,10 +135,19 @@ class ScriptReducer:
         return [nothing if each is None else each for each in self._reduce.reduce_batch([rows for _, rows in jobs])]
 
     def entry(self, row: bytes) -> Result:
-        return msgspec.json.decode(row), row
+        fields = msgspec.json.decode(row)
+        if created := [_created_field(field) for field in dynamic_fields(fields.get(DYNAMIC_FIELDS))]:
+            fields[DYNAMIC_FIELDS] = created
+        return fields, row
 
     def entries(self, row: bytes) -> list[Result]:
         return [self.entry(row)]
+
+
+def _created_field(field: EntryField) -> WithOptions:
+    """Return a dynamic field of a script in the form that CreateField gives."""
+    name, value, options = script_field(field)
+    return WithOptions(DynamicField(name, value), (options or FieldOptions()).to_json())
 
 
 def check_key(definition: IndexDefinition) -> None:

@@ -174,12 +174,17 @@ def entry_fields(entry: bytes) -> list[EntryField]:
         }
     for name, value in given.items():
         if name == DYNAMIC_FIELDS:
-            for one in value if isinstance(value, list) else [value]:
-                if isinstance(one, dict) and isinstance(one.get("$name"), str):
-                    fields.append(entry_field(one["$name"], one))
+            fields += dynamic_fields(value)
         else:
             fields.append(entry_field(name, value))
     return fields
+
+
+def dynamic_fields(value: Any) -> list[EntryField]:
+    """The fields that `createField` has made, in the value of an entry's member DYNAMIC_FIELDS."""
+    items = value if isinstance(value, list) else [value]
+    created = (item for item in items if isinstance(item, dict) and isinstance(item.get("$name"), str))
+    return [entry_field(item["$name"], item) for item in created]
 
 
 def entry_field(name: str, value: Any) -> EntryField:

@@ -2,8 +2,9 @@
 
 A part of a path that ends in `[]` enters an array, and the rest of the path gives an array of what each item has. A
 part `[n]` takes one item. What is missing is None; null is the text `null`. `[]` behind an object enters its entries,
-each with `Key` and `Value`. Where nothing is stored under a name, it may be computed (pynori/rql/members.py). Where
-nothing is nested under a name, the dots after it may belong to the name of a property.
+each with `Key` and `Value`, unless only the object itself has the next name. Where nothing is stored under a name, it
+may be computed (pynori/rql/members.py). Where nothing is nested under a name, the dots after it may belong to the name
+of a property.
 """
 
 from __future__ import annotations
@@ -84,8 +85,17 @@ def _cut_below(text: bytes, rest: Sequence[str]) -> bytes | None:
 
 def _cut_entries(fields: RawObject, rest: Sequence[str]) -> bytes:
     if split_part(rest[0])[0] not in ("Key", "Value"):
-        return _cut_items(fields.values(), rest, b"null")
+        name, _ = split_part(rest[0])
+        is_own = name in fields and not any(_has_name(bytes(value), name) for value in fields.values())
+        return _cut_items([encode(fields)] if is_own else fields.values(), rest, b"null")
     return _cut_items((encode({"Key": name, "Value": value}) for name, value in fields.items()), rest, b"null")
+
+
+def _has_name(text: bytes, name: str) -> bool:
+    """Whether an object, or one within an array, has a property of this name."""
+    if text.startswith(b"["):
+        return any(_has_name(bytes(item), name) for item in _array(text))
+    return text.startswith(b"{") and name in _object(text)
 
 
 def _cut_items(items: Iterable[bytes | msgspec.Raw], rest: Sequence[str], missing: bytes | None) -> bytes:

@@ -142,7 +142,10 @@ def test_two_definitions_never_share_a_name(run) -> None:
 
     async def first(shop: Shop) -> None:
         await shop.put("users/1", "Users", Name="Ada")
-        for field in (AutoField("Name", plain=False, search=True), AutoField("Name")):
+        only_searched = AutoField("Name", plain=False, search=True)  # as earlier releases have built it
+        await shop.indexes._record.put_automatic(AutoIndexDefinition.of("Users", [only_searched]))
+        await shop.indexes.reconcile()
+        for field in (only_searched, AutoField("Name")):
             await shop.settle(index := await shop.auto("Users", field))
             names.append(index.name)
         assert names == ["Auto/Users/BySearch(Name)", "Auto/Users/BySearch(Name)/2"]

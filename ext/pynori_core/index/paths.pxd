@@ -1,7 +1,8 @@
 """The values at paths of a document, as queries name them: `Name`, `Lines[].Product`, `Tags.Count`, `At.Year`.
 
 A step names a stored property. Where there is none, it may name one that C# gives to such a value, and the evaluator of
-expressions computes it. Arrays on the way give their items. `[]` behind an object gives its entries.
+expressions computes it. Arrays on the way give their items. `[]` after an object gives its entries, or the
+object itself if the next name is one of its own and none of its values has that name.
 
 The name of a property may have dots: `ship.city` also reaches `{"ship.city": ...}`. Where a document has both, the
 nested property counts, unless the whole path is in single quotes.
@@ -37,6 +38,8 @@ cdef int path_parse(FieldPath* path, str text, list names) except -1
 # missing when they give nothing.
 cdef int path_step(Work* work, const FieldPath* path, uint32_t* step, uint32_t end, const FieldValue* value,
                    FieldValue* out) noexcept nogil
+# Whether the `[]` at `step` passes over an object, so that the next step reads a property of that object.
+cdef bint path_skips_entries(Work* work, const FieldPath* path, uint32_t step, const FieldValue* value) noexcept nogil
 # Gives a sink the values at the steps from `step` on.
 cdef int path_walk(Work* work, const FieldPath* path, uint32_t step, const FieldValue* value,
                    const FieldSink* sink) noexcept nogil

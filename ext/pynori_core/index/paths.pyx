@@ -169,6 +169,8 @@ cdef int path_walk(Work* work, const FieldPath* path, uint32_t step, const Field
     if step < path.step_count and path.steps[step].name == NULL:
         if value.kind != FIELD_ARRAY and value.kind != FIELD_OBJECT:
             return OK
+        if value.kind == FIELD_OBJECT and path_skips_entries(work, path, step, value):
+            return path_walk(work, path, step + 1, value, sink)
         return path_items(work, path, step + 1, value, sink)
     if value.kind == FIELD_ARRAY and not (step + 1 == path.step_count and path.steps[step].property == PROPERTY_LENGTH):
         return path_items(work, path, step, value, sink)
@@ -182,6 +184,36 @@ cdef int path_walk(Work* work, const FieldPath* path, uint32_t step, const Field
         return sink.emit(sink.context, path.field, value)
     code = value_plain(work, value, &found)
     return code if code != OK else sink.emit(sink.context, path.field, &found)
+
+
+cdef bint path_skips_entries(Work* work, const FieldPath* path, uint32_t step, const FieldValue* value) noexcept nogil:
+    cdef const PathStep* following = &path.steps[step + 1]
+    if step + 1 == path.step_count or following.name == NULL or following.property in (PROPERTY_KEY, PROPERTY_VALUE):
+        return False
+    return has_name(work, value, following) and not any_has_name(work, value, following)
+
+
+cdef bint has_name(Work* work, const FieldValue* value, const PathStep* step) noexcept nogil:
+    """Whether an object, or one within an array, stores something under the name of a step."""
+    cdef BlittableValue found
+    if value.kind == FIELD_OBJECT:
+        return blittable_get(&value.blittable, <const char*>step.name, step.size, &found) == OK
+    return value.kind == FIELD_ARRAY and any_has_name(work, value, step)
+
+
+cdef bint any_has_name(Work* work, const FieldValue* container, const PathStep* step) noexcept nogil:
+    """The same for the items of an array, or the values of an object."""
+    cdef Items items
+    cdef FieldValue item
+    cdef size_t index
+    if walk_open(work, container, &items) != OK:
+        return False
+    for index in range(items.count):
+        if walk_item(work, &items, index, &item) != OK:
+            return False
+        if has_name(work, &list_items(&item)[1] if item.kind == VALUE_ENTRY else &item, step):
+            return True
+    return False
 
 
 cdef int path_step(Work* work, const FieldPath* path, uint32_t* step, uint32_t end, const FieldValue* value,

@@ -18,7 +18,8 @@ from pynori_core.expressions cimport (
     value_plain, walk_item, walk_open,
 )
 from pynori_core.index cimport (
-    COMPUTED_BYTES_MAX, FeedDocument, path_parse, path_special, path_step, path_value_write, path_walk,
+    COMPUTED_BYTES_MAX, FeedDocument, path_parse, path_skips_entries, path_special, path_step, path_value_write,
+    path_walk,
 )
 
 cdef enum KeyForm:                     # what the items on a key's way become
@@ -97,6 +98,8 @@ cdef int values_collect(GroupFeed* feed, const FieldPath* path, uint32_t step, u
     if value.kind == VALUE_ENTRY and path.steps[step].property not in (PROPERTY_KEY, PROPERTY_VALUE):
         value = &list_items(value)[1]
     if path.steps[step].name == NULL:
+        if value.kind == FIELD_OBJECT and path_skips_entries(work_of(feed), path, step, value):
+            return values_collect(feed, path, step + 1, end, value, repeats)
         if value.kind == FIELD_ARRAY or value.kind == FIELD_OBJECT:
             return items_collect(feed, path, step + 1, end, value, repeats)
         set_missing(&found)

@@ -55,6 +55,12 @@ async def disable(request: Request) -> Response:
     return Response(204)
 
 
+async def replace(request: Request) -> Response:
+    """Put the replacement of an index in its place on this node, even if it has not caught up."""
+    await request.open_database().indexes.replace_now(request.required("name"))
+    return Response(204)
+
+
 async def set_lock(request: Request) -> Response:
     """Set whether the definitions of indexes may change."""
     body = request.json_object()

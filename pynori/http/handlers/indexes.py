@@ -69,9 +69,9 @@ async def delete(request: Request) -> Response:
 
 
 async def reset(request: Request) -> Response:
-    """Rebuild an index."""
+    """Rebuild an index. With `mode=SideBySide`, it serves queries until the new one has caught up."""
     name = request.required("name")
-    await request.open_database().indexes.reset(name)
+    await request.open_database().indexes.reset(name, side_by_side=request.text("mode").lower() == "sidebyside")
     return json_response({"IndexId": 0, "Index": name})
 
 

@@ -65,6 +65,12 @@ class OpenIndex:
         return self._index.stores_results
 
     @property
+    def stores_beside_results(self) -> bool:
+        """Whether its groups may have stored dynamic fields, which are not in their JSON."""
+        definition = self._index.definition
+        return not isinstance(definition, AutoIndexDefinition) and definition.reduce_creates_fields
+
+    @property
     def always_scores(self) -> bool:
         """Whether its settings ask for a score in every result."""
         return self._index.settings.always_scores and not self.is_reduced
@@ -102,6 +108,7 @@ class OpenIndex:
             is_stale,
             index.embedder,
             index.settings.vector_defaults,
+            self.stores_beside_results,
         )
 
     def _read(self) -> tuple[IndexSnapshot, bool]:

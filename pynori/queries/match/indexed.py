@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from pynori_core.index import Ordered
 
+from pynori.indexes.entries import STORED_PREFIX
 from pynori.limits import QUERY_ROWS_BATCH
 from pynori.queries import memory
 from pynori.queries.match.candidates import EntryCandidates
@@ -206,6 +207,9 @@ class IndexedQuery:
             if self._keeps and not reduced:
                 for row, kept in zip(made, index.stored(part), strict=True):
                     row.kept = kept
+            elif self._keeps and self.view.stores_beside_results:
+                for row, id in zip(made, index.documents(part), strict=True):
+                    row.kept = index.meta(STORED_PREFIX + id)
             distances = self.distances(part)
             for number, (row, entry) in enumerate(zip(made, part, strict=True)):
                 row.entry = entry

@@ -36,3 +36,4 @@ class IndexView(msgspec.Struct, frozen=True):
     is_stale: bool = False
     embedder: Embedder | None = None
     vector_defaults: tuple[float, int] = (0.0, VECTOR_CANDIDATES_DEFAULT)  # minimum similarity, and candidates
+    stores_beside_results: bool = False  # its groups may have stored dynamic fields, which are not in their JSON

@@ -131,6 +131,7 @@ class PreparedPlan:
             self._configure_results(prepared, database, None)
             self._configure_document_source(prepared)
             return prepared
+        require(query.select is None or self._has_facets or not index.stores_beside_results)
         plans = IndexPlans(query, index, database)
         self._configure_results(prepared, database, plans)
         if index.store is None:
