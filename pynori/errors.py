@@ -135,6 +135,13 @@ class QuerySyntaxError(InvalidQuery):
     code = "query_syntax"
 
 
+class IncludeInStream(InvalidQuery):
+    """A streamed query has an `include`. Clients do not know this name, and raise their base exception."""
+
+    wire_name = "System.NotSupportedException"
+    code = "include_in_stream"
+
+
 class FieldNotIndexed(InvalidQuery):
     """The query names a field that its index does not have."""
 
@@ -171,7 +178,7 @@ class LimitExceeded(BadRequest):
 class CompareExchangeKeyTooBig(LimitExceeded):
     """The key of a compare-exchange value is longer than allowed."""
 
-    wire_name = RAVEN + "CompareExchange.CompareExchangeKeyTooBigException"
+    wire_name = RAVEN + "CompareExchangeKeyTooBigException"
     code = "compare_exchange_key_too_big"
 
 

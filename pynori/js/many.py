@@ -98,6 +98,10 @@ class PlainCalls:
         self._begun.append((documents, self._scripts.begin(self._program, calls).result))
         return True
 
+    def forget_begun(self) -> None:
+        """Give up the documents that were begun, so that `run` takes any others."""
+        self._begun.clear()
+
     def run(self, documents: Sequence[bytes]) -> list[bytes]:
         """The JSON that each call gives; b"" where it was not made. Raises ScriptWouldBlock on the event loop.
 

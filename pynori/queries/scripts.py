@@ -164,6 +164,10 @@ class Expression:
             return False
         return self._plain.begin([row.json or b"{}" for row in rows])
 
+    def forget_begun(self) -> None:
+        """As in ScriptRunner."""
+        self._plain.forget_begun()
+
     def run(self, rows: Sequence[Row]) -> list[bytes]:
         """Return the JSON that it gives for each row."""
         return list(self.results(rows))

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pynori_core.plans import NotNative, result_etag
 
-from pynori.errors import IndexDoesNotExist, InvalidQuery
+from pynori.errors import IncludeInStream, IndexDoesNotExist, InvalidQuery
 from pynori.js.scripts import Scripts
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex, open_index
@@ -251,6 +251,7 @@ class PlannedQuery:
             self.values,
             self._clock,
             metadata_only=request.metadata_only,
+            streams=request.streams,
             close=close,
             highlights=highlights,
             timings=self._timings,
@@ -355,7 +356,7 @@ def parsed(request: QueryRequest) -> Query:
             "update is allowed only in a patch by query, so nothing was changed. Use PATCH /databases/{db}/queries."
         )
     if request.streams and any(isinstance(item, Path) or item.name in INCLUDED_APART for item in query.includes):
-        raise InvalidQuery(
+        raise IncludeInStream(
             "Includes are not supported by this type of query: a stream has only results. "
             "Use load and select, or run the query without streaming."
         )
@@ -374,8 +375,8 @@ async def plan_query(
 ) -> PlannedQuery:
     """Parse and plan a query, create the automatic index that it needs, and wait for the index.
 
-    `compare_exchange` looks up a compare-exchange value by its key. `raft_index` is the last entry of the cluster's log
-    that this node has applied. It goes into the etag of a query that reads the cluster's state.
+    `compare_exchange` looks up a compare-exchange value by its key. `raft_index` is an index of the cluster's log
+    since which those values have not changed. It goes into the etag of a query that reads them.
     """
     began_ms = clock.monotonic_ms()
     values = Values(request.parameters, clock.now(), compare_exchange, request.written, request.exact_numbers)

@@ -42,6 +42,7 @@ class CompareExchange:
         self._replica = replica
         self._clock = clock
         self._watchers: dict[str, Callable[[], None]] = {}  # by the id of a group
+        self._unchanged_since: dict[str, int] = {}  # likewise
 
     def get(self, db: str, key: str) -> StoredValue | None:
         """The value under a key of a database, as this node has it."""
@@ -77,10 +78,16 @@ class CompareExchange:
 
         return stop
 
+    def unchanged_since(self, group: str, raft_index: int) -> int:
+        """Return a raft index since which the values of a group have not changed. `raft_index` is the present one."""
+        return self._unchanged_since.setdefault(group, raft_index)
+
     def changed(self, changed: Changed) -> None:
         """Called with all changes of the state. When it came as a whole, only the counts say that there are others."""
         counts = self._replica.tables[COUNTS]  # a deleted database has none
         groups = {group_of(key) for table, key in changed if table == VALUES}
+        for group in groups | {key for table, key in changed if table == COUNTS}:
+            self._unchanged_since.pop(group, None)
         groups |= {key for table, key in changed if table == COUNTS and key in counts}
         for group in groups & self._watchers.keys():
             self._watchers[group]()

@@ -5,6 +5,8 @@ from __future__ import annotations
 import struct
 from typing import Final, NamedTuple
 
+LAST_DELETION: Final = 1  # the `start` in the name of the row that has a lane's last deleted range
+
 _SUFFIX: Final = struct.Struct(">x16sQ")
 _HEADER: Final = struct.Struct("<2xH4x4sqq")
 

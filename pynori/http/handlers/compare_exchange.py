@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from typing import Any
 
 import msgspec
 
-from pynori.cluster.model.compare_exchange import ExchangeOutcome, StoredValue, read_cells
+from pynori.cluster.model.compare_exchange import GUARD_PREFIX, ExchangeOutcome, StoredValue, read_cells
+from pynori.cluster.model.records import group_id
 from pynori.cluster.state import ClusterState
-from pynori.errors import CompareExchangeKeyTooBig
+from pynori.documents.database import Database
+from pynori.errors import CompareExchangeKeyTooBig, DocumentConflict, InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Reply, Response, StreamResponse, encode_json, json_response
 from pynori.http.core.stream import at_once
+from pynori.queries.json_text import METADATA, cut, fields_of
 from pynori.server.base.bodies import value_of
 
 COMPARE_EXCHANGE_PAGE_SIZE = 2**31 - 1  # of a list when none is asked for
@@ -44,26 +47,27 @@ async def agreed_values(request: Request) -> Response | StreamResponse:
 
 def values(request: Request) -> Response | StreamResponse:
     state, name = request.server.state, request.database_name
+    database = request.open_database().database
     keys = request.texts("key")
     if keys:
         found = [(key, state.compare_exchange.get(name, key)) for key in dict.fromkeys(keys)]
         if len(found) == 1 and found[0][1] is None:
             return Response(404)
-        return json_response({"Results": [shape(key, stored) for key, stored in found]})
+        return json_response({"Results": [shape(database, key, stored) for key, stored in found]})
     prefix = request.text("startswith") if "startswith" in request.query else ""
     start = request.number("start", 0)
     size = request.number("pagesize", COMPARE_EXCHANGE_PAGE_SIZE)
-    return at_once(listed(partial(state.compare_exchange.rows, name, prefix), start, size))
+    return at_once(listed(database, partial(state.compare_exchange.rows, name, prefix), start, size))
 
 
-def listed(read: Callable[[int, int, str], list[bytes]], skip: int, size: int) -> Iterator[bytes]:
+def listed(database: Database, read: Callable[[int, int, str], list[bytes]], skip: int, size: int) -> Iterator[bytes]:
     """The body of a list, a bounded number of values at a time: there may be any number of them."""
     yield b'{"Results":['
     separator, after = b"", ""
     while size > 0:
         found = read_cells(read(skip, min(size, LISTED_VALUES_STEP), after))
         if found:
-            shown = [ShownValue(cell.key, cell.index, cell.value) for cell in found]
+            shown = [ShownValue(cell.key, cell.index, shown_value(database, cell.key, cell.value)) for cell in found]
             yield separator + encode_json(shown)[1:-1]
             separator = b","
         if len(found) < LISTED_VALUES_STEP:
@@ -107,11 +111,31 @@ def finder(state: ClusterState, database_name: str) -> Callable[[str], dict[str,
     return find
 
 
-def shape(key: str, stored: StoredValue | None) -> ShownValue:
+def versioner(state: ClusterState, record: Mapping[str, Any]) -> Callable[[], int]:
+    """Return a function whose result changes whenever the values of a database do."""
+    group = group_id(record)
+    return lambda: state.compare_exchange.unchanged_since(group, state.raft_index)
+
+
+def shown_value(database: Database, key: str, value: msgspec.Raw) -> msgspec.Raw:
+    """Return a value for clients. An atomic guard is deleted with its document, so it shows when that expires."""
+    if not key.startswith(GUARD_PREFIX):
+        return value
+    try:
+        document = database.get(key.removeprefix(GUARD_PREFIX), metadata_only=True)
+    except (DocumentConflict, InvalidArgument):
+        return value
+    expires = None if document is None else cut(fields_of(document.json), (METADATA, "@expires"))
+    if expires is None:
+        return value
+    return msgspec.Raw(encode_json({**fields_of(bytes(value)), METADATA: {"@expires": msgspec.Raw(expires)}}))
+
+
+def shape(database: Database, key: str, stored: StoredValue | None) -> ShownValue:
     """One value of a list; what is not there has no value and index -1."""
     if stored is None:
         return ShownValue(key, -1, None)
-    return ShownValue(stored.key, stored.index, msgspec.Raw(stored.value))
+    return ShownValue(stored.key, stored.index, shown_value(database, stored.key, msgspec.Raw(stored.value)))
 
 
 def outcome_shape(outcome: ExchangeOutcome) -> dict[str, Any]:

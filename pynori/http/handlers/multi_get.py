@@ -30,6 +30,8 @@ from pynori.limits import (
 
 # What is not there is told in the form of a load: the Node client parses the result of a lazy load whatever its status.
 MISSING = b'{"Results":[null],"Includes":{}}'
+# The Python and Node clients parse the cached body for a 304, and have none for a document that they know as missing.
+AGENTS_THAT_NEED_A_BODY = (b"python-requests", b"node", b"undici")
 OPENING = b'{"Results":['
 NO_REQUESTS = "the body must have 'Requests', a list of objects"
 NULL = msgspec.Raw(b"null")
@@ -197,14 +199,14 @@ def inner_request(outer: Request, entry: Entry) -> Request:
     if body and body[0] == QUOTE:
         body = msgspec.json.decode(body).encode()
     query = str(entry.query or "").removeprefix("?")
-    lowered = lowered_fields(fields) if fields else {}
+    lowered = lowered_fields(outer, fields) if fields else {}
     return Request(listener, outer.caller, method, path, query, lowered, route, database_name, body)
 
 
-def lowered_fields(fields: dict[str, Any]) -> dict[bytes, bytes]:
+def lowered_fields(outer: Request, fields: dict[str, Any]) -> dict[bytes, bytes]:
     given = {name.lower().encode(): str(value).encode() for name, value in fields.items() if value is not None}
-    if documents.NOT_FOUND_ETAG.encode() in given.get(b"if-none-match", b""):
-        # A client that knows a document as missing has no body in its cache that a 304 could stand for.
+    is_known_as_missing = documents.NOT_FOUND_ETAG.encode() in given.get(b"if-none-match", b"")
+    if is_known_as_missing and outer.fields.get(b"user-agent", b"").lower().startswith(AGENTS_THAT_NEED_A_BODY):
         del given[b"if-none-match"]
     return given
 

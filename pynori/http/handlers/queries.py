@@ -140,7 +140,7 @@ def connect_to_server(request: Request, queries: PreparedQueries) -> None:
     state = request.server.state
     queries.turns = request.server.query_threads.shares.turns
     find = compare_exchange.finder(state, request.database_name)
-    queries.cluster_values = ClusterValues(find, lambda: state.raft_index)
+    queries.cluster_values = ClusterValues(find, compare_exchange.versioner(state, request.open_database().record))
 
 
 def fall_back(request: Request, queries: PreparedQueries) -> Coroutine[Any, Any, Answer]:
@@ -319,7 +319,7 @@ async def plan_request_now(request: Request, query: QueryRequest) -> PlannedQuer
         server.scripts,
         server.clock,
         find,
-        state.raft_index,
+        compare_exchange.versioner(state, opened.record)(),
         opened.running_queries,
     )
 

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from pynori_core.base import xxh3_64_of
 
-from pynori.errors import JavaScriptError, LimitExceeded
+from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded
 from pynori.limits import QUERY_DISTINCT_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH, SCRIPT_WORKERS_MAX
 from pynori.queries import memory
 from pynori.queries.json_text import encode
@@ -106,6 +106,7 @@ class Distinct:
 
 
 Item = TypeVar("Item")
+ROW_ERRORS = (InvalidQuery, JavaScriptError)  # of a projection, for which one row is to blame
 NOTHING_INCLUDED: Mapping[tuple[str, str], None] = MappingProxyType({})
 
 
@@ -140,6 +141,7 @@ class Execution:
         clock: Clock,
         *,
         metadata_only: bool = False,
+        streams: bool = False,
         close: Callable[[], None] | None = None,
         highlights: Highlightings | None = None,
         timings: Timings | None = None,
@@ -158,6 +160,7 @@ class Execution:
         self.query = query = plan.query
         self.facts = facts
         self._found = found
+        self._streams = streams
         self._match = match
         self._gap_count = 0  # existing documents that the projection has made nothing of
         self._is_replacing = False  # whether the rows come from after the page
@@ -232,14 +235,18 @@ class Execution:
         """As `results` for a page without an end, with those of a batch joined."""
         for rows in self._ahead(self._batches(self._found.rows), list):
             made: list[bytes] = []
-            for result in self._rendered(rows):
-                if not result:
-                    self.facts.skipped += 1
-                elif isinstance(result, bytes):
-                    made.append(result)
-                else:
-                    self.facts.total += len(result) - 1
-                    made += result
+            try:
+                for result in self._rendered(rows):
+                    if not result:
+                        self.facts.skipped += 1
+                    elif isinstance(result, bytes):
+                        made.append(result)
+                    else:
+                        self.facts.total += len(result) - 1
+                        made += result
+            except ROW_ERRORS:
+                yield from made
+                raise
             self._includes.add(rows[-1], b"")  # which counts what scripts have included
             if made and sum(map(len, made)) <= QUERY_PIECES_SIZE_BYTES:
                 yield between.join(made)
@@ -353,7 +360,9 @@ class Execution:
             spare_count = self._gap_count if takes_spare_rows else 0
             count = lacking_count + spare_count
             try:
-                results = list(self._rendered(rows[:count]))
+                results = self._rendered(rows[:count])
+                if spare_count:
+                    results = list(results)
             except JavaScriptError:
                 if not spare_count:
                     raise
@@ -448,7 +457,20 @@ class Execution:
             if row.score is None:
                 row.score = self._unranked_score
         with span(self._timings, "Project"):
-            return self._projector.render(rows)
+            try:
+                return self._projector.render(rows)
+            except ROW_ERRORS as error:
+                if not self._streams:
+                    raise
+                return self._rendered_before(error, rows)
+
+    def _rendered_before(self, error: Exception, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
+        """Yield the results of the rows before the one that has failed, which a stream still sends, then raise."""
+        if isinstance(self._projector, ScriptResults):
+            self._projector.forget_begun()
+        for row in rows[:-1]:
+            yield from self._projector.render([row])
+        raise error
 
     # ---- answers
 

@@ -98,6 +98,9 @@ class ScriptRunner(Protocol):
     def begin(self, rows: Sequence[Row]) -> bool:
         """Begin with rows that `run` gets later, in the same order. False: the caller gains nothing by reading on."""
 
+    def forget_begun(self) -> None:
+        """Give up the rows that were begun, so that `run` takes any others."""
+
     def run(self, rows: Sequence[Row]) -> list[bytes]: ...
 
 
@@ -449,6 +452,9 @@ class ScriptResults:
     def begin(self, rows: Sequence[Row]) -> bool:
         """Start the script on these rows ahead of `render`, like `ScriptRunner.begin`."""
         return self._runner.begin([row for row in rows if row.json])
+
+    def forget_begun(self) -> None:
+        self._runner.forget_begun()
 
     def render(self, rows: Sequence[Row]) -> list[bytes | list[bytes] | None]:
         texts = [row.json for row in rows]
