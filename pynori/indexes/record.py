@@ -47,7 +47,7 @@ class IndexRecord:
         check_names(definition.name, definition.configuration)
         if definition.compound_fields:
             static, _ = self._definitions.index_tables(self._database)
-            stored = next((each for name, each in static.items() if name.lower() == definition.name.lower()), {})
+            stored = {name.lower(): entry for name, entry in static.items()}.get(definition.name.lower(), {})
             # Earlier releases have dropped them, and applications deploy the definition of a locked index again.
             if stored.get("LockMode") == "LockedError" and "CompoundFields" not in stored:
                 return replace(definition, compound_fields=())

@@ -11,7 +11,7 @@ OPERATIONS: dict[str, tuple[int, str]]
 FUNCTIONS: dict[str, tuple[int, int, int]]
 PROPERTIES: dict[str, int]
 MATCH_PROPERTIES: dict[str, int]
-# What the function `host` calls, by name. The caller fills it. An argument is an int, a string, or bytes for a sequence.
+# What the function `host` calls, by name. The caller fills it. Arguments are ints, strings, and bytes for sequences.
 HOST_FUNCTIONS: dict[str, Callable[..., object]]
 UNICODE_CATEGORIES: dict[str, bytes]  # the names in .NET, by Unicode's abbreviations
 
