@@ -833,6 +833,8 @@ CLIENT_CACHE_SIZE_BYTES: Final = 32 * MIB
 # ---- alerts and diagnosis
 MONITOR_LOOK_MS: Final = 5_000  # between two looks for problems, and two samples of the key figures
 MONITOR_SAMPLES_KEPT: Final = 720  # an hour
+MONITOR_PEERS_KEPT: Final = 4  # other nodes whose samples a node copies
+MONITOR_PEER_COPY_MS: Final = 10_000  # between two such copies; so much of a dead node's curve may be missing
 MONITOR_FRESH_MS: Final = 1_000  # a rate covers at least this time, and commands poll so often
 MONITOR_LAG_REUSED_MS: Final = 100  # one scrape or look asks for the lags several times
 MONITOR_RELAY_MS: Final = 3_000  # for another node's report; a frozen node delays a view of the cluster so long

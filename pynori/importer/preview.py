@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 import msgspec
 
 from pynori import limits
@@ -46,6 +48,8 @@ class Preview(msgspec.Struct, rename="pascal"):
     rows: list[PreviewRow] = []
     rejected_rows: list[Rejection] = []
     error: str | None = None  # the damage at which the import will end
+    rows_without_id: int = 0  # of the rows read; each becomes a new document
+    rows_replacing: int | msgspec.UnsetType = msgspec.UNSET  # those with the id of a stored document, if that is known
 
 
 def describe(reader: Reader) -> Description:
@@ -65,8 +69,8 @@ def describe(reader: Reader) -> Description:
     return found
 
 
-def preview(reader: Reader) -> Preview:
-    """Read the first rows, and store nothing."""
+def preview(reader: Reader, exists: Callable[[str], bool] | None = None) -> Preview:
+    """Read the first rows, and store nothing. `exists` tells whether the target has a document with an id."""
     found = Preview(describe(reader), reader.notes())
     maker = DocumentMaker(reader.options)
     documents = []
@@ -80,6 +84,9 @@ def preview(reader: Reader) -> Preview:
     found.rows = documents[: limits.IMPORT_PREVIEW_ROWS]
     found.file.columns = found.file.columns or _field_types(documents)
     found.notes += maker.notes()
+    found.rows_without_id = sum(not document.id for document in documents)
+    if exists is not None:
+        found.rows_replacing = sum(exists(document.id) for document in documents if document.id)
     ids = [lower(each.id) for each in documents if each.id]
     if repeated := len(ids) - len(set(ids)):
         outcome = "will be rejected" if isinstance(reader, SqlReader) and reader.is_keyed else "will replace it"

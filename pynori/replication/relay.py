@@ -12,16 +12,22 @@ from pynori.runtime.net.sockets import ClientTls, only_nodes
 
 
 async def relay(
-    url: str, tls: ClientTls | None, path: str, query: Mapping[str, object], method: str = "POST", wait_ms: int = 0
+    url: str,
+    tls: ClientTls | None,
+    path: str,
+    query: Mapping[str, object],
+    method: str = "POST",
+    wait_ms: int = 0,
+    body: bytes | None = None,
 ) -> bytes | None:
-    """The answer to a request without a body; None: the node does not answer. Raises: OperationFailed when it refuses.
+    """The answer to a request; None: the node does not answer. Raises: OperationFailed when it refuses.
 
     wait_ms: 0 stands for PEER_RESPONSE_WAIT_MS.
     """
 
     def post() -> bytes:
         with HttpClient(url, wait_ms or limits.PEER_RESPONSE_WAIT_MS, only_nodes(tls)) as client:
-            return client.request(method, with_query(path, **query))
+            return client.request(method, with_query(path, **query), body)
 
     try:
         return await asyncio.to_thread(post)

@@ -12,6 +12,7 @@ from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, Record
 from pynori.errors import (
     ConcurrencyError,
+    Conflict,
     DatabaseDoesNotExist,
     DatabaseNotRelevant,
     InvalidArgument,
@@ -331,17 +332,24 @@ def named_record(request: Request, name: str) -> dict[str, Any]:
 
 
 async def reorder(request: Request) -> Response:
-    """Set the order of a database's members. Clients prefer the first one."""
+    """Set the order of a database's members. Clients prefer the first one. `Was` and `WasFixed` are conditions."""
     name = request.named_database()
-    body = typed(request.json_object(), MembersOrder=TEXTS, Fixed=SWITCH)
+    body = typed(request.json_object(), MembersOrder=TEXTS, Fixed=SWITCH, Was=TEXTS, WasFixed=SWITCH)
     order = request.with_tags(body, "MembersOrder").get("MembersOrder")
     named_record(request, name)
     if order is None:
         raise InvalidArgument("the body must have 'MembersOrder', a list of node tags")
     is_fixed = bool(body.get("Fixed"))
-    await request.server.state.records.change_topology(
-        name, lambda known: database_topology.reorder(known, order, is_fixed)
-    )
+    expected_order = request.with_tags(body, "Was").get("Was")
+
+    def change(known: dict[str, Any]) -> dict[str, Any]:
+        is_same_order = expected_order in (None, known["Members"])
+        if not is_same_order or body.get("WasFixed") not in (None, bool(known["PriorityOrder"])):
+            members = ", ".join(known["Members"])
+            raise Conflict(f"the order of the members was changed in the meantime, and is now {members}")
+        return database_topology.reorder(known, order, is_fixed)
+
+    await request.server.state.records.change_topology(name, change)
     return Response(200)
 
 

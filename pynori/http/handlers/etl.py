@@ -17,11 +17,21 @@ from pynori.http.handlers import tasks
 from pynori.http.handlers.databases import record_of
 from pynori.parts.fields import OBJECT, SWITCH, TEXT, typed
 from pynori.server.databases.ongoing import known_task, named, task_type
-from pynori.server.tasks.etl.kinds import OUTGOING_KINDS, EtlKind, OutgoingKind, etl_tasks
-from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, RETRIES, STEERING, Site
+from pynori.server.tasks.etl.kinds import OUTGOING_KINDS, EtlKind, OutgoingKind, etl_task_named, etl_tasks
+from pynori.server.tasks.etl.pipeline import (
+    DISCARDS,
+    GENERATIONS,
+    RETRIED_IDS,
+    RETRIES,
+    STEERING,
+    Site,
+    failures_to_retry,
+    stored_progress,
+)
 from pynori.server.tasks.responsible import responsible_node
 
 PARQUET_2_LEVEL = 4  # the cluster level from which nodes can write version 2 of the Parquet format
+_RETRIED_IDS_KEPT = 16  # if more single retries than this wait for a task, it retries all its failed documents
 
 
 async def put(request: Request) -> Response:
@@ -153,9 +163,40 @@ async def reset(request: Request) -> Response:
 
 
 async def retry(request: Request) -> Response:
-    """Have an ETL task try its failed documents again, or forget them if `discard` is true."""
+    """Have an ETL task try its failed documents again, or only `documentId`, or forget all if `discard` is true."""
     field = DISCARDS if request.flag("discard", False) else RETRIES
-    return await _steer(request, lambda record, kind, task: task.update({field: (task.get(field) or 0) + 1}))
+    document_id = request.text("documentid")
+    if document_id and field == DISCARDS:
+        raise InvalidArgument("'discard' forgets all failed documents, so it cannot be given with 'documentId'")
+
+    def change(record: Record, kind: EtlKind, task: dict[str, Any]) -> None:
+        task[field] = (task.get(field) or 0) + 1
+        if not document_id:
+            return
+        failed_ids = (
+            failure.document_id
+            for name in kind.pipeline_names(task)
+            for failure in stored_progress(request.server.state, record["DatabaseName"], task, name).failures
+        )
+        if document_id not in failed_ids:
+            raise InvalidArgument(f"'{document_id[:60]}' is not among the failed documents of '{task['Name']}'")
+        earlier = list((task.get(RETRIED_IDS) or {}).items())[-(_RETRIED_IDS_KEPT - 1) :]
+        task[RETRIED_IDS] = dict([*earlier, (str(task[RETRIES]), document_id)])
+
+    return await _steer(request, change)
+
+
+def failures(request: Request) -> Response:
+    """Return the failed documents of an ETL task or a CDC sink, as the cluster has stored them. Any node responds."""
+    record = record_of(request)
+    kind, task = etl_task_named(record, request.required("configurationname"))
+    results = []
+    for name in kind.pipeline_names(task):
+        progress = stored_progress(request.server.state, record["DatabaseName"], task, name)
+        due_ids = {failure.document_id for failure in failures_to_retry(task, progress)}
+        for failure in progress.failures:
+            results.append(failure.describe() | {"TransformationName": name, "IsDue": failure.document_id in due_ids})
+    return json_response(shown_to(request, {"Results": results}))
 
 
 async def _steer(request: Request, change: Callable[[Record, EtlKind, dict[str, Any]], None]) -> Response:
@@ -164,11 +205,9 @@ async def _steer(request: Request, change: Callable[[Record, EtlKind, dict[str, 
 
     def change_record(record: Record) -> None:
         nonlocal task_id
-        for kind, task in etl_tasks(record):
-            if task["Name"].lower() == name.lower():
-                task_id = task["TaskId"]
-                return change(record, kind, task)
-        raise InvalidArgument(f"database '{record['DatabaseName']}' has no ETL task '{name[:60]}'")
+        kind, task = etl_task_named(record, name)
+        task_id = task["TaskId"]
+        change(record, kind, task)
 
     index = await request.server.state.records.update(request.database_name, change_record)
     return tasks.changed(request, index, task_id)

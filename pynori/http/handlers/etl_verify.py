@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from pynori.cluster.commands.task_statuses import status_id
 from pynori.errors import AlreadyExists, InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers.databases import record_of
-from pynori.server.tasks.etl.kinds import etl_tasks
+from pynori.server.tasks.etl.kinds import etl_task_named
 from pynori.server.tasks.responsible import responsible_node
 
 
@@ -18,9 +19,7 @@ def verify(request: Request) -> Response:
 
     name, record, server = request.required("configurationname"), record_of(request), request.server
     options = request.decoded(Options) if request.body else Options()
-    task = next((task for _, task in etl_tasks(record) if task["Name"].lower() == name.lower()), None)
-    if task is None:
-        raise InvalidArgument(f"database '{record['DatabaseName']}' has no ETL task '{name[:60]}'")
+    _, task = etl_task_named(record, name)
     node = responsible_node(record, task["TaskId"])
     if node and node != server.node_tag:
         raise InvalidArgument(f"node {node} runs the task '{task['Name']}'. Send the request there.")
@@ -32,6 +31,7 @@ def verify(request: Request) -> Response:
     request.note(repair=options.repair, unknown=options.unknown)
     operation = request.start_operation(opened.operations, "EtlVerification", f"Verification of {task['Name']}")
     part.verifications[task["Name"]] = operation.id
+    part.latest_verifications[status_id(task)] = operation
 
     async def run() -> None:
         try:

@@ -13,6 +13,7 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import InvalidArgument, PynoriError, StorageFailed
+from pynori.etl.source import is_possible_id
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
 from pynori.importer.cover import Cover
@@ -27,7 +28,7 @@ from pynori.importer.source import PulledStream, Source
 from pynori.server.base.operations import Operation
 from pynori.server.services.imports import LocalTarget, LoopCalls
 
-OWN_KEYS = ("name", "dry-run", "operation-id")
+OWN_KEYS = ("name", "dry-run", "list-sheets", "operation-id")
 
 
 async def post(request: Request) -> Response | StreamResponse:
@@ -70,6 +71,7 @@ class Upload:
         self._loop = asyncio.get_running_loop()
         self._on_loop = LoopCalls(operation)
         database = request.open_database().database
+        self._database = database
         self._cover = Cover(database.options.key)
         self._target = LocalTarget(database, self._on_loop)
         self._summary: dict[str, Any] = {"File": None, "Notes": []}
@@ -83,10 +85,15 @@ class Upload:
         name = self._request.text("name")
         try:
             with closing(Source(body, name, encrypted=self._cover.is_encrypted)) as source:
+                if self._request.flag("list-sheets"):
+                    from pynori.importer.tables.workbook import list_sheets  # its library takes long to import
+
+                    self.rejected.close()
+                    return json_response({"Sheets": list_sheets(source.whole())})
                 self._reader = reader = open_reader(source, self._options)
                 if self._request.flag("dry-run"):
                     self.rejected.close()
-                    return json_response(preview(reader))
+                    return json_response(preview(reader, self._has_document))
                 known_by = name or self._cover.hide(reader.first_row())
                 stem = digest(self._request.database_name.lower(), self._options.collection, known_by)
                 run_import(reader, self._target, Place(folder / stem, cover=self._cover), self, self.counts)
@@ -100,6 +107,10 @@ class Upload:
         except OSError as error:
             raise StorageFailed(f"the import cannot use its files: {error}") from error
         return StreamResponse(with_rejected_rows(msgspec.to_builtins(self.counts) | self._summary, self.rejected))
+
+    def _has_document(self, id: str) -> bool:
+        with closing(self._database.snapshot()) as snapshot:
+            return is_possible_id(id) and snapshot.get(id) is not None
 
     def begun(self) -> None:
         self._summary["File"] = describe(self._reader)

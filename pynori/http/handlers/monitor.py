@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING, Any
 
 from pynori import limits
@@ -12,8 +13,10 @@ from pynori.http.core.response import Response, field, json_response
 from pynori.runtime import log
 from pynori.runtime.problems import ALL_DATABASES
 from pynori.server.monitor.alerts import merged
+from pynori.server.monitor.peer_history import kept_by
 
 if TYPE_CHECKING:
+    from pynori.server.monitor.relay import Relay
     from pynori.server.monitor.reports import Question, Report
 
 
@@ -56,8 +59,22 @@ async def _visible_alerts(request: Request) -> tuple[list[Report], list[Report]]
 
 async def history(request: Request) -> Response:
     """Return the key figures of all nodes, now and over the last `seconds`, at most an hour."""
-    question = _question("history", count=request.number("seconds", 3_600, maximum=2**31))
-    return json_response({"Nodes": await request.server.relay.ask_all(question, _chosen(request))})
+    seconds = request.number("seconds", 3_600, maximum=2**31)
+    nodes = await request.server.relay.ask_all(_question("history", count=seconds), _chosen(request))
+    silent = {node["Tag"] for node in nodes if node["Error"]}
+    incomplete = [node for node in nodes if node.get("UptimeSeconds", 0) < seconds]
+    await asyncio.gather(*(_add_kept_samples(request.server.relay, node, seconds, silent) for node in incomplete))
+    return json_response({"Nodes": nodes})
+
+
+async def _add_kept_samples(relay: Relay, node: Report, seconds: int, silent: set[str]) -> None:
+    """Add to a node's report the samples that it cannot give itself, because it is down or has restarted since."""
+    tags = relay.urls()
+    keepers = [tag for tag in tags if tag not in silent and node["Tag"] in kept_by(tag, tags)]
+    question = _question("kept-samples", id=node["Tag"], after=node.get("UptimeSeconds", 0), count=seconds)
+    copies = [report.get("Samples", []) for report in await relay.ask_all(question, keepers)]
+    if longest := max(copies, key=len, default=[]):
+        node["KeptSamples"] = longest
 
 
 async def slow_queries(request: Request) -> Response:

@@ -134,6 +134,16 @@ def _reading() -> Iterator[None]:
         raise BrokenFile(f"the file is damaged, or is not an Excel workbook: {error}") from error
 
 
+def list_sheets(file: IO[bytes]) -> list[dict[str, object]]:
+    """Describe the sheets of a workbook in their order. Raises: BrokenFile."""
+    with _reading():
+        book = Workbook(file)
+        return [
+            {"Name": sheet.name, "IsVisible": sheet.is_visible, "HasValues": any(book.rows(sheet))}
+            for sheet in book.sheets
+        ]
+
+
 def _choose(book: Workbook, name: str | None) -> SheetPart:
     if not (sheets := book.sheets):
         raise BrokenFile("the workbook has no worksheet")

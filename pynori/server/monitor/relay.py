@@ -28,6 +28,10 @@ class Relay:
         self._state = monitor.state
         self._tasks = tasks
 
+    @property
+    def own_tag(self) -> str:
+        return self._state.node_tag
+
     def urls(self) -> dict[str, str]:
         """Of all nodes, by tag."""
         return topology.urls(self._state.topology) | {self._state.node_tag: self._state.url}

@@ -42,6 +42,7 @@ class Question(msgspec.Struct, omit_defaults=True):
     count: int = 0
     level: str = "trace"
     id: str = ""
+    is_brief: bool = False  # leaves out the figures of each database
 
 
 def _alerts(monitor: Monitor, question: Question) -> Report:
@@ -64,8 +65,14 @@ def _history(monitor: Monitor, question: Question) -> Report:
         "UptimeSeconds": round(monitor.metrics.uptime_ms() / 1_000), "Processors": resources.processors(),
         "MemoryMaxBytes": resources.memory_bytes_max(), "DiskSizeBytes": monitor.space()[1],
         "Samples": msgspec.to_builtins(monitor.history.samples(question.count)),
-        "Latest": msgspec.to_builtins(latest), "Databases": databases,
+        "Latest": msgspec.to_builtins(latest), "Databases": [] if question.is_brief else databases,
     }  # fmt: skip
+
+
+def _kept_samples(monitor: Monitor, question: Question) -> Report:
+    """Return the copied samples of the node `id` that are between `after` and `count` seconds old."""
+    samples = monitor.peer_history.samples(question.id, question.after or 0, question.count)
+    return {"Samples": msgspec.to_builtins(samples)}
 
 
 def _group_id(monitor: Monitor, question: Question) -> str | None:
@@ -242,7 +249,7 @@ REPORTS: dict[str, Callable[[Monitor, Question], Report]] = {
     "alerts": _alerts, "dismiss": _dismiss, "history": _history, "slow-queries": _slow_queries, "requests": _requests,
     "logs": _logs, "settings": _settings, "raft": _raft, "storage": _storage, "indexes": _indexes, "threads": _threads,
     "metrics": _metrics, "readiness": _readiness, "instance": _instance, "queries": _queries,
-    "cancel-query": _cancel_query, "sound-copy": _sound_copy,
+    "cancel-query": _cancel_query, "sound-copy": _sound_copy, "kept-samples": _kept_samples,
 }  # fmt: skip
 
 

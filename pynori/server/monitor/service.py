@@ -30,6 +30,7 @@ from pynori.server.monitor.alerts import Alerts, without_effects
 from pynori.server.monitor.history import History
 from pynori.server.monitor.lag import LagWatch
 from pynori.server.monitor.machine import MachineWatch
+from pynori.server.monitor.peer_history import PeerHistory
 from pynori.server.monitor.queries import SlowQueries
 from pynori.server.monitor.traffic import Traffic
 from pynori.server.process import crashes
@@ -59,6 +60,7 @@ class Monitor(Service):
         self.lag = LagWatch(databases, clock, settings.lag_alert_seconds)
         self.machine = MachineWatch(folder)
         self.history = History(metrics, self.lag, self.alerts, lambda: space()[0], clock)
+        self.peer_history = PeerHistory(clock)
         self.slow_queries = SlowQueries(settings.slow_query_ms, clock, self.alerts.note, self._hand_over)
         self.traffic = Traffic(clock)
         # When Prometheus and load balancers have asked lately.

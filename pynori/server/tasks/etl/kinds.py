@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Any, Final
 from pynori import limits
 from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.errors import InvalidArgument, PynoriError
-from pynori.parts.fields import NAMED_NUMBERS, NUMBER, typed
-from pynori.server.tasks.etl.pipeline import DISCARDS, FAILURES_MAX, GENERATIONS, RETRIES, Pipeline, Site
+from pynori.parts.fields import NAMED_NUMBERS, NAMED_TEXTS, NUMBER, typed
+from pynori.server.tasks.etl.pipeline import DISCARDS, FAILURES_MAX, GENERATIONS, RETRIED_IDS, RETRIES, Pipeline, Site
 
 if TYPE_CHECKING:
     from pynori.etl.targets.base import Target
@@ -47,7 +47,7 @@ class EtlKind(ABC):
     def validate(self, task: dict[str, Any]) -> dict[str, Any]:
         """Check a definition, and return it as it is stored. Raises: InvalidArgument."""
         field_types = dict.fromkeys((FIRST_ID, RETRIES, DISCARDS, FAILURES_MAX), NUMBER)
-        task = typed(task, **field_types, **{GENERATIONS: NAMED_NUMBERS})
+        task = typed(task, **field_types, **{GENERATIONS: NAMED_NUMBERS, RETRIED_IDS: NAMED_TEXTS})
         failures_max = task.get(FAILURES_MAX)
         if failures_max is not None and not 1 <= failures_max <= limits.ETL_FAILURES_MAX:
             raise InvalidArgument(
@@ -182,3 +182,11 @@ def etl_tasks(record: Definition) -> list[tuple[EtlKind, dict[str, Any]]]:
 def _objects_in(value: object) -> list[dict[str, Any]]:
     """Return the objects of a JSON array that has not been validated."""
     return [item for item in value if isinstance(item, dict)] if isinstance(value, list | tuple) else []
+
+
+def etl_task_named(record: Definition, name: str) -> tuple[EtlKind, dict[str, Any]]:
+    """Return the ETL task or CDC sink with a case-insensitive name, and its kind. Raises: InvalidArgument."""
+    for kind, task in etl_tasks(record):
+        if task["Name"].lower() == name.lower():
+            return kind, task
+    raise InvalidArgument(f"database '{record['DatabaseName']}' has no ETL task '{name[:60]}'")

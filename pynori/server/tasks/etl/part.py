@@ -4,15 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-import msgspec
-
 from pynori import limits
 from pynori.cluster.model.records import Record
 from pynori.parts.part import Part
 from pynori.parts.runner import Task, TaskRunner
 from pynori.runtime.problems import Problem
+from pynori.server.base.operations import Operation
 from pynori.server.tasks.etl.kinds import etl_tasks
-from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Site
+from pynori.server.tasks.etl.pipeline import Pipeline, Site
 
 
 class DatabaseEtl(Part):
@@ -21,6 +20,7 @@ class DatabaseEtl(Part):
         self._runner = runner
         self._pipelines = site.pipelines
         self.verifications: dict[str, int] = {}  # the ids of the running operations, by the name of their task
+        self.latest_verifications: dict[int, Operation] = {}  # running or ended, by the first id of their task
 
     def follow(self, record: Record) -> None:
         """Make the pipelines match a new database record. One whose definition is unchanged goes on undisturbed."""
@@ -39,6 +39,8 @@ class DatabaseEtl(Part):
                 pipeline.begin()
         self._pipelines.clear()
         self._pipelines.update(wanted)
+        for first_id in self.latest_verifications.keys() - {pipeline.first_id for pipeline in wanted.values()}:
+            del self.latest_verifications[first_id]
 
         tasks: list[Task] = [pipeline for pipeline in wanted.values() if pipeline.is_enabled]
         if wanted:
@@ -71,7 +73,7 @@ class DatabaseEtl(Part):
             "LastSuccessTime": progress.succeeded_at,
             "TransformationErrors": sum(failure.step == "Transformation" for failure in progress.failures),
             "LoadErrors": sum(failure.step == "Load" for failure in progress.failures),
-            "FailedDocuments": [_public_fields(failure) for failure in progress.failures],
+            "FailedDocuments": [failure.describe() for failure in progress.failures],
             **pipeline.backlog(),
         }
 
@@ -96,7 +98,3 @@ class _BacklogMeasurement(Task):
     async def run(self) -> None:
         for pipeline in self._part.pipelines():
             await pipeline.measure_backlog()
-
-
-def _public_fields(failure: Failure) -> dict[str, Any]:
-    return {name: value for name, value in msgspec.to_builtins(failure).items() if name != "Origin"}

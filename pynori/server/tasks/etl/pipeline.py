@@ -34,8 +34,8 @@ if TYPE_CHECKING:
     from pynori.sql.addresses import SqlAddress
 
 # Fields of a definition that the server sets: the generation of each pipeline, and how often a user has retried and
-# discarded the failures.
-GENERATIONS, RETRIES, DISCARDS = STEERING = ("Generations", "Retries", "Discards")
+# discarded the failures, and for the latest retries of a single document its id, by the number of that retry.
+GENERATIONS, RETRIES, DISCARDS, RETRIED_IDS = STEERING = ("Generations", "Retries", "Discards", "RetriedIds")
 FAILURES_MAX: Final = "MaxFailedDocuments"  # a field of a definition
 
 
@@ -49,6 +49,10 @@ class Failure(msgspec.Struct, rename="pascal", frozen=True, omit_defaults=True):
     origin: Any = None  # what this kind of task needs to try the document again
     is_waiting: bool = False  # it waits for other documents, and is retried automatically
 
+    def describe(self) -> dict[str, Any]:
+        """Return the fields that clients read."""
+        return {name: value for name, value in msgspec.to_builtins(self).items() if name != "Origin"}
+
 
 class Progress(msgspec.Struct, rename="pascal", frozen=True):
     """How far a pipeline has come."""
@@ -60,6 +64,27 @@ class Progress(msgspec.Struct, rename="pascal", frozen=True):
     failures: list[Failure] = []
     loaded: int = 0  # documents and deletions that have reached the target
     succeeded_at: str | None = None  # when the last of them did
+
+
+def stored_progress(state: ClusterState, database: str, task: Mapping[str, Any], name: str) -> Progress:
+    """Return the progress that the cluster has of a pipeline. Every node knows it, also one without the database."""
+    generation = (task.get(GENERATIONS) or {}).get(name, 0)
+    progress = msgspec.convert(read_status(state, database, status_id(task)).get(name, {}), Progress)
+    if progress.generation != generation:
+        return Progress(generation, task.get(RETRIES) or 0, task.get(DISCARDS) or 0)
+    return progress
+
+
+def failures_to_retry(task: Mapping[str, Any], progress: Progress) -> list[Failure]:
+    """Return the failures that the retries since a progress ask for. A retry that names no document asks for all."""
+    retries: int = task.get(RETRIES) or 0
+    ids_by_number = task.get(RETRIED_IDS) or {}
+    if not 0 <= retries - progress.retries <= len(ids_by_number):
+        return progress.failures
+    ids = [ids_by_number.get(str(number)) for number in range(progress.retries + 1, retries + 1)]
+    if None in ids:
+        return progress.failures
+    return [failure for failure in progress.failures if failure.document_id in ids]
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,10 +141,7 @@ class Pipeline(Task):
 
     def stored_of(self, name: str) -> Progress:
         """Return the progress that the cluster has of some pipeline of the task."""
-        generation = self.generation_of(name)
-        progress = msgspec.convert(self._status().get(name, {}), Progress)
-        is_void = progress.generation != generation
-        return Progress(generation, self.retries, self.discards) if is_void else progress
+        return stored_progress(self.site.state, self.site.database.name, self.task, name)
 
     async def save(self, progress: Progress) -> None:
         """Store a progress in the cluster, beside those of the other pipelines of the task. Raises: Unavailable."""
@@ -173,11 +195,16 @@ class Pipeline(Task):
     def problems(self) -> list[Problem]:
         """Return what `/health` shows. Only the node that runs the pipeline asks."""
         progress, key = self.stored(), f"etl-documents/{self.first_id}/{self.name}"
-        advice = "List them with `pynori etl failures`, fix the cause, and run `pynori etl retry`."
+        advice = (
+            "The task's page in the Studio lists them, as does `pynori etl failures`. "
+            "Fix the cause, and retry them there or with `pynori etl retry`."
+        )
         if self.is_stopped(progress):
             return [Problem(key, f"{self.title} has {self._why_stopped()}", advice)]
         text = f"{self.title} has left out documents that failed: {len(progress.failures)}"
-        return [Problem(key, text, advice, severity=Severity.HINT)] if progress.failures else []
+        # Documents that wait are retried automatically. The others stay missing until somebody acts.
+        severity = Severity.HINT if all(failure.is_waiting for failure in progress.failures) else Severity.ERROR
+        return [Problem(key, text, advice, severity=severity)] if progress.failures else []
 
     def backlog(self) -> dict[str, Any]:
         """Return the last measurement: LagDocuments, IsLagExact, LagSeconds, HeldTombstones or HeldWalBytes."""

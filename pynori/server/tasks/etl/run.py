@@ -22,7 +22,7 @@ from pynori.etl.source import Position, Source
 from pynori.etl.targets.base import Target
 from pynori.server.tasks.etl.batch import Batch
 from pynori.server.tasks.etl.outbox import Outbox
-from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress
+from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, failures_to_retry
 from pynori.server.tasks.etl.reader import BatchReader
 from pynori.server.tasks.etl.resends import Resends
 from pynori.server.tasks.etl.retries import RetrySchedule
@@ -119,7 +119,7 @@ class Run:
         if discard_requested:
             writer.progress = replace(before, failures=[], discards=pipeline.discards)
         if retry_requested:
-            await self._retry(writer.progress.failures, etag_max=math.inf)
+            await self._retry(failures_to_retry(pipeline.task, writer.progress), etag_max=math.inf)
             writer.progress = replace(writer.progress, retries=pipeline.retries)
         await writer.store()
 
