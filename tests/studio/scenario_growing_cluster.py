@@ -58,7 +58,7 @@ def grow_to_two(me: Person) -> None:
     click(me.card(SPADE), "Manage group")
     me.add_to_group("B")
     expect(node_row(page, "B").get_by_role("cell", name="member")).to_be_visible()
-    expect(page.get_by_role("region", name="Decisions")).to_contain_text("Promote of node B")
+    expect(page.get_by_role("region", name="Decisions")).to_contain_text("Node B became a member")
     me.enter(2, SPADE)
     expect(me.show("users/1")).to_contain_text("John")
     expect(me.show("users/2")).to_contain_text("Jane")

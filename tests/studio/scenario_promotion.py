@@ -30,8 +30,8 @@ def test_promotion_demotion_rehabilitation(person: Person, tmp_path: Path) -> No
 
     me.open(TAGS.index(me.scenario.cluster(1)["Leader"]) + 1, "Cluster")
     click(page, "Supervisor")
-    newest_first = ("Promote of node C", "Demote of node C", "all members are lost", "Demote of node D")
-    earlier = ("Promote of node B", "Demote of node B", "Promote of node C")
+    newest_first = ("C became a member", "C went into rehab", "all members are lost", "D went into rehab")
+    earlier = ("B became a member", "B went into rehab", "C became a member")
     expect(page.get_by_role("region", name="Decisions")).to_contain_text(re.compile(".*".join(newest_first + earlier)))
     check_accessibility(page, "supervisor")
 

@@ -85,7 +85,7 @@ def copy(me: Person, database: str, targets: list[int]) -> None:
     scenario.kill(*targets)
     external_replication.fill(scenario, left, "late", 50, database)
     me.enter(left, database, "Tasks")
-    expect(task).to_contain_text(re.compile("cannot be reached.*failing.*etags.*(just now|ago)"))
+    expect(task).to_contain_text(re.compile("cannot be reached.*failing.*changes.*(just now|ago)"))
     check_accessibility(page, "tasks-broken")
     scenario.start(*targets)
     expect(task).to_contain_text(re.compile("active.*none"))
@@ -146,7 +146,7 @@ def test_work_that_moves(person: Person) -> None:  # noqa: F811
 
     me.enter(left, SPADE, "Tasks")
     for name in ("first", "second"):
-        page.get_by_role("link", name=name, exact=True).click()
+        click(row(page, name), "Edit")
         page.get_by_label("Preferred node").select_option(TAGS[lost - 1])
         me.save_task()
     scenario.kill(lost)
@@ -159,7 +159,7 @@ def test_work_that_moves(person: Person) -> None:  # noqa: F811
 
     scenario.start(lost)
     for name in ("first", "second"):
-        page.get_by_role("link", name=name, exact=True).click()
+        click(row(page, name), "Edit")
         page.get_by_label("Preferred node").select_option("Any")
         me.save_task()
     until(is_even)

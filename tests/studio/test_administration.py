@@ -78,7 +78,7 @@ def test_backups(page: Page, scenario: Scenario, database: str, tmp_path: Path) 
     fill(page, Keep_backups_for="3d", Name="Nightly")
     press(page, "Save")
     expect(row(page, "Nightly")).to_contain_text("next in")
-    click(page, "Nightly")
+    click(row(page, "Nightly"), "Edit")
     expect(page.get_by_label("Keep backups for")).to_have_value("3d")
     fill(page, Folder=str(tmp_path / "file" / "backups"))
     press(page, "Test the destination")
@@ -123,7 +123,7 @@ def test_a_bucket_for_all_databases(s3_settings: dict, page: Page, scenario: Sce
     check_accessibility(page, "server-backups")
     visit(page, scenario.url(1), "databases/tasks", database=database)
     expect(row(page, "All").get_by_role("button")).to_have_text(["Back up now"])
-    click(row(page, "All"), "All")
+    click(row(page, "All"), "Edit")
     press(row(page, "All"), "Delete")
     confirm(page, "Delete")
     expect(main(page)).to_contain_text("No backup applies to all databases")
@@ -140,6 +140,9 @@ def test_tasks(page: Page, scenario: Scenario, database: str, tmp_path: Path) ->
     press(page, "Save")
     expect(row(page, "Norway")).to_contain_text("4 documents")
     click(page, "Norway")
+    expect(main(page)).to_contain_text("Query: from Users where")
+    check_accessibility(page, "task-subscription")
+    click(page, "Edit")
     press(page, "Save")
 
     with closing(sqlite3.connect(tmp_path / "sql.db", isolation_level=None)) as sql:
@@ -156,7 +159,7 @@ def test_tasks(page: Page, scenario: Scenario, database: str, tmp_path: Path) ->
         expect(row(page, "reports")).to_contain_text("users/3")
         check_accessibility(page, "tasks")
         assert sql.execute("SELECT count(*) FROM Users").fetchone() == (3,)
-        click(page, "SQL ETL to reports")
+        click(row(page, "SQL ETL to reports"), "Edit")
         write(page, "Script", "loadToUsers({ Name: this.Name + '!' })")
         page.get_by_label("Apply it to all documents again").check()
         press(page, "Save")
@@ -288,6 +291,7 @@ def test_server(page: Page, scenario: Scenario, database: str, dead_url: str) ->
     expect(main(page)).to_contain_text("Log level: debug")
     check_accessibility(page, "logs")
     click(page, "Settings")
+    expect(page.get_by_role("region", name="Settings")).to_be_visible()  # the logs have a filter too
     fill(page, Filter="slowquery")
     expect(row(page, "SlowQueryInMs")).to_contain_text("the command line")
     click(page, "Certificates")
@@ -301,13 +305,23 @@ def test_server(page: Page, scenario: Scenario, database: str, dead_url: str) ->
     expect(row(page, "MainThread")).to_be_visible()
     check_accessibility(page, "threads")
     with page.expect_download() as download:
-        click(page, "Download debug package")
+        press(page, "Download debug package")
     assert zipfile.ZipFile(download.value.path()).namelist()
     click(page, "Alerts")
     expect(row(page, "gone")).to_be_visible()
     check_accessibility(page, "alerts")
     press(row(page, "gone"), "Dismiss")
     expect(row(page, "gone")).to_have_count(0)
+
+
+def test_looking_at_the_keys_starts_no_shard(page: Page, scenario: Scenario) -> None:
+    in_use = len(scenario.ask(1, "GET", "/admin/shards")["Shards"])
+    with page.expect_response(re.compile(r"/kv\b")) as listing:
+        visit(page, scenario.url(1), "key-value", view="Keys")
+    assert listing.value.ok
+    click(page, "Shards")
+    expect(main(page).get_by_role("definition").nth(1)).to_have_text(str(in_use))
+    assert in_use < 16
 
 
 def test_keys(page: Page, scenario: Scenario) -> None:

@@ -113,7 +113,7 @@ def test_behind_a_proxy(page: Page, cluster: Scenario, database: str, proxy: str
     page.get_by_label("Node").select_option("A")
     expect(page.get_by_role("region", name="Log lines")).to_contain_text("has joined")
     with page.expect_download() as download:
-        click(page, "Download debug package")
+        press(page, "Download debug package")
     assert download.value.failure() is None
     menu(page, "Dashboard")
     expect(node_row(page, "A")).to_contain_text("up for")

@@ -3,7 +3,7 @@
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.studio.administering import main
+from tests.studio.administering import fill, main
 from tests.studio.conftest import check_accessibility, click, press, visit
 from tests.system.scenarios.scenario import Scenario
 
@@ -78,3 +78,33 @@ def test_a_database_is_chosen_by_typing_and_remembered(page: Page, url: str) -> 
     check_accessibility(page, "database-choice")
     options.nth(1).click()
     expect(choice).to_have_value("Shop3")
+
+
+def test_many_databases_are_a_list_that_sorts_and_filters(page: Page, url: str) -> None:
+    visit(page, url, "databases/documents", database=SHOP)
+    expect(page.get_by_role("link", name="Kind1 1", exact=True)).to_be_visible()
+    click(page, "Databases")
+    names = page.get_by_role("region", name="Databases").get_by_role("link", name="Shop")
+    expect(names).to_have_count(100)
+    expect(names.nth(1)).to_have_text("Shop2")
+    expect(page.get_by_role("navigation", name="Recent databases").get_by_role("link")).to_have_text([SHOP])
+    press(page, "Name")
+    press(page, "Name")
+    expect(names.first).to_have_text("Shop100")
+    press(page, "Documents")
+    expect(names.first).to_have_text(SHOP)
+    page.get_by_label("Filter", exact=True).fill("p1")
+    expect(names).to_have_count(12)
+    check_accessibility(page, "many-databases")
+    press(page, "Cards")
+    expect(main(page).get_by_role("listitem")).to_have_count(12)
+
+
+def test_an_ignored_deletion_is_no_success(page: Page, scenario: Scenario, url: str) -> None:
+    visit(page, url, "databases", filter="Shop99")
+    press(page, "Delete")
+    fill(page, Type_Shop99_to_confirm="Shop99")
+    lock = {"DatabaseNames": ["Shop99"], "Mode": "PreventDeletesIgnore"}
+    scenario.ask(1, "POST", "/admin/databases/set-lock", lock)
+    press(page.get_by_role("dialog"), "Delete")
+    expect(page.get_by_role("alert")).to_contain_text("Nothing was deleted")

@@ -91,6 +91,27 @@ def test_a_tenant_is_offered_nothing_that_is_refused(browser: Browser, node: Nod
         assert refused == []
 
 
+def test_a_reader_sees_a_task_without_its_actions(browser: Browser, node: Node, dead_url: str) -> None:  # noqa: F811
+    urls = [dead_url.replace("http:", "https:")]
+    string = {"Type": "Raven", "Name": "copy", "Database": "copy", "TopologyDiscoveryUrls": urls}
+    node.root.call("PUT", "/databases/own/admin/connection-strings", string)
+    script = {"Name": "all", "Collections": ["Notes"], "Script": ""}
+    task = {
+        "EtlType": "Raven",
+        "Name": "Copy",
+        "ConnectionStringName": "copy",
+        "Disabled": True,
+        "Transforms": [script],
+    }
+    task_id = node.root.call("PUT", "/databases/own/admin/etl", task)["TaskId"]
+    with page_of(browser, node.user(own="Read"), node.url) as page:
+        visit(page, node.url, "databases/tasks", database="own")
+        click(main(page), "Copy")
+        expect(main(page)).to_contain_text("has left out no document")
+        expect(main(page).locator("a, button, .error")).to_have_count(0)
+    node.root.call("DELETE", f"/databases/own/admin/tasks?id={task_id}&type=RavenEtl")
+
+
 def test_an_operator_cannot_change_the_nodes(browser: Browser, node: Node) -> None:  # noqa: F811
     with page_of(browser, node.user("Operator"), node.url) as page:
         visit(page, node.url, "cluster")

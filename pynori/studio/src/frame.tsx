@@ -1,18 +1,20 @@
 // The frame around every page: the header and the footer.
+
 import { effect } from "@preact/signals";
-import { useState } from "preact/hooks";
+import { useContext, useState } from "preact/hooks";
+import { ActiveAlerts, alertCount } from "./alerts";
 import { isConnected } from "./connection";
 import { DatabaseChoice } from "./DatabaseChoice";
 import { counted } from "./format";
 import { isOfDatabase, PAGES, type PageEntry } from "./pages";
 import { Action } from "./parts/Action";
+import { WithCommands } from "./parts/Backquoted";
 import { History } from "./parts/performing";
 import { link, route } from "./route";
 import { Search } from "./Search";
 import { databasePath, refresh, urlOf, useAnswer } from "./server";
 import { caller, health, isEmbedded, may, nodeTag, remember, theme } from "./session";
 
-const ALERTS_POLL_MS = 10_000;
 const ICON_COLOURS = ["#14532d", "#17539c", "#8d3f9e", "#9a3410", "#0e6470"];
 
 effect(() => {
@@ -82,15 +84,12 @@ function ContinueTest() {
   return <Action label="Continue test" kind="primary" call={call} done="The test continues." />;
 }
 
-/** Shows the number of alerts that are more than hints, as a link to the start page, which lists them. */
-function AlertCount() {
-  const call = may("server") && route.value.page !== "databases" ? { path: "alerts" } : undefined;
-  const alerts = useAnswer<{ Alerts: { Severity: string }[] }>(call, ALERTS_POLL_MS).value?.Alerts.filter(
-    (alert) => alert.Severity !== "hint",
-  );
-  return alerts?.length ? (
-    <a class="badge warning" href="#databases">
-      {counted(alerts.length, "alert")}
+/** Shows the number of alerts as a link to a page that lists them. */
+export function AlertCount({ address }: { address: string }) {
+  const alerts = alertCount(useContext(ActiveAlerts));
+  return alerts ? (
+    <a class="badge warning" href={address}>
+      {counted(alerts, "alert")}
     </a>
   ) : null;
 }
@@ -110,12 +109,12 @@ export function Foot({ version }: { version?: string }) {
           </span>
         )
       )}
-      <AlertCount />
+      <AlertCount address="#databases" />
       <ContinueTest />
       <span class="problems">
         {node?.problems.length ? (
           <a href="#server" title={node.problems.join("\n")}>
-            {node.problems.join(" · ")}
+            <WithCommands text={node.problems.join(" · ")} />
           </a>
         ) : null}
       </span>

@@ -1,7 +1,9 @@
 // The entry point: shows the page that the URL names. Data from the server is always rendered as text, never as HTML.
+
 import { effect } from "@preact/signals";
 import { render } from "preact";
 import { useErrorBoundary, useLayoutEffect, useRef } from "preact/hooks";
+import { ActiveAlerts, type Alert } from "./alerts";
 import { isConnected, watchConnection } from "./connection";
 import { Foot, Head } from "./frame";
 import { isOfDatabase, needsInstance, PAGES, type PageEntry } from "./pages";
@@ -24,6 +26,7 @@ import {
 import { type Caller, caller, isEmbedded, may } from "./session";
 
 const POLL_MS = 3_000;
+const ALERTS_POLL_MS = 10_000; // on pages that only count the alerts
 const COMPONENTS = new Map(PAGES.map((page) => [page, lazy(page.load)]));
 
 const entryNow = () => PAGES.find((page) => page.page === route.value.page);
@@ -74,7 +77,7 @@ function Content({ entry, database, state }: { entry?: PageEntry; database: stri
   );
 }
 
-/** Draws the frame and the current page. It polls the state of the current database and its collections. */
+/** Draws the frame and the current page. It polls the alerts, and the current database with its collections. */
 function Studio({ version }: { version?: string }) {
   const { page, given } = route.value;
   const entry = entryNow();
@@ -85,6 +88,11 @@ function Studio({ version }: { version?: string }) {
     isHere ? { path: databasePath(database, "collections/stats") } : undefined,
     POLL_MS,
   ).value;
+  const listsAlerts = page === "databases" || page === "server";
+  const alerts = useAnswer<{ Alerts: Alert[] }>(
+    may("server") ? { path: "alerts" } : undefined,
+    listsAlerts ? POLL_MS : ALERTS_POLL_MS,
+  ).value?.Alerts;
   const main = useRef<HTMLElement>(null);
   const isFirst = useRef(true);
   // After navigation, move the keyboard focus into the new page.
@@ -95,20 +103,22 @@ function Studio({ version }: { version?: string }) {
   }, [page, database, given.id, given.collection]);
   return (
     <KnownCollections.Provider value={known}>
-      <Head entry={entry} database={database} />
-      <div class={database ? "workspace" : "workspace whole"}>
-        {database && <Sidebar entry={entry} database={database} known={known} />}
-        <main ref={main} tabIndex={-1}>
-          {!isConnected.value && (
-            <p class="error gone" role="alert">
-              The server does not respond. This page may be out of date, and is refreshed when the server is back.
-            </p>
-          )}
-          <Content key={`${page} ${database}`} entry={entry} database={database} state={state} />
-        </main>
-      </div>
-      <Foot version={version} />
-      <Notices />
+      <ActiveAlerts.Provider value={alerts ?? []}>
+        <Head entry={entry} database={database} />
+        <div class={database ? "workspace" : "workspace whole"}>
+          {database && <Sidebar entry={entry} database={database} known={known} />}
+          <main ref={main} tabIndex={-1}>
+            {!isConnected.value && (
+              <p class="error gone" role="alert">
+                The server does not respond. This page may be out of date, and is refreshed when the server is back.
+              </p>
+            )}
+            <Content key={`${page} ${database}`} entry={entry} database={database} state={state} />
+          </main>
+        </div>
+        <Foot version={version} />
+        <Notices />
+      </ActiveAlerts.Provider>
     </KnownCollections.Provider>
   );
 }
@@ -139,7 +149,9 @@ async function start() {
   isEmbedded.value = Boolean(build.value?.IsEmbedded);
   render(<Studio version={build.value?.PynoriVersion} />, document.getElementById("studio")!);
   // Permissions may change, so they are read again after every refresh. Calling `refreshes` subscribes to those.
-  effect(() => void (refreshes() && location.protocol === "https:" && identify()));
+  effect(() => {
+    if (refreshes() && location.protocol === "https:") identify();
+  });
   watchConnection();
 }
 

@@ -20,6 +20,12 @@ export const ADMINISTRATION: PageEntry[] = [
   { page: "databases/tasks", title: "Tasks", group: "Indexes and tasks", needs: "server", load: tasks },
   { page: "databases/backups", under: "databases/tasks", needs: "server", load: tasks },
   {
+    page: "databases/tasks/details",
+    under: "databases/tasks",
+    needs: "server",
+    load: async () => (await import("./tasks/TaskDetails")).TaskDetails,
+  },
+  {
     page: "databases/tasks/edit",
     under: "databases/tasks",
     needs: "write",

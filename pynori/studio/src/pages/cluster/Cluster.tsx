@@ -1,4 +1,5 @@
 // The nodes of the cluster, the groups of its databases, the supervisor's decisions and the Raft log.
+
 import { useState } from "preact/hooks";
 import { count } from "../../format";
 import { chosenTab, Empty, Heading, Moment, Tabs } from "../../parts/basics";
@@ -6,6 +7,7 @@ import { Dialog } from "../../parts/Dialog";
 import { Badge, Facts, Loaded } from "../../parts/display";
 import { Form } from "../../parts/Form";
 import { List } from "../../parts/List";
+import { useSteady } from "../../parts/steady";
 import { link, route } from "../../route";
 import { POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
@@ -39,10 +41,20 @@ function Balancing({ onClose }: { onClose: () => void }) {
                   { title: "To", cell: (move) => move.To },
                 ]}
               />
-              <p class="quiet">The old copy is deleted when the new one has everything.</p>
+              <p class="quiet">
+                The old copy is deleted when the new one has everything. If the groups change before you start, the
+                moves are planned again.
+              </p>
             </Form>
           ) : (
-            <p>They are balanced, and none lacks a copy.</p>
+            <>
+              <p>They are balanced, and none lacks a copy.</p>
+              <div class="bar">
+                <button type="button" onClick={onClose}>
+                  Close
+                </button>
+              </div>
+            </>
           )
         }
       </Loaded>
@@ -165,7 +177,7 @@ function RaftLog() {
 }
 
 export function Cluster() {
-  const answer = useTopology(1_000);
+  const answer = useSteady(useTopology(1_000));
   const names = ["Nodes", "Database groups", ...(may("operator") ? ["Supervisor", "Raft log"] : [])];
   const view = chosenTab(names);
   return (

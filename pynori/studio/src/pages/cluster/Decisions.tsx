@@ -1,12 +1,12 @@
 // What the supervisor has decided and why, for all databases or for one.
+
 import { Action } from "../../parts/Action";
 import { Empty, Moment } from "../../parts/basics";
 import { Badge, Loaded } from "../../parts/display";
 import { List } from "../../parts/List";
 import { link } from "../../route";
 import { POLL_MS, pathOf, post, useAnswer } from "../../server";
-
-type Decision = Record<"Date" | "Database" | "Message", string>;
+import { type Decision, describeDecision } from "./wording";
 
 interface Log {
   Suspended: boolean;
@@ -23,7 +23,7 @@ export function Decisions({ database }: { database?: string }) {
           <div class="bar">
             <h2>Decisions of the supervisor</h2>
             <span class="grow">
-              {isSuspended && <Badge text="suspended: no node is promoted, demoted or replaced" isBad />}
+              {isSuspended && <Badge text="suspended: no node changes its role or is replaced" isBad />}
             </span>
             {(!database || isSuspended) && (
               <Action
@@ -50,11 +50,11 @@ export function Decisions({ database }: { database?: string }) {
                       ),
                     },
                   ]),
-              { title: "Decision and reason", kind: "wrap", cell: (decision) => decision.Message },
+              { title: "Decision and reason", kind: "wrap", cell: describeDecision },
             ]}
           >
             <Empty title="No decisions yet">
-              <p>The supervisor promotes nodes that have caught up, and demotes nodes that fail.</p>
+              <p>The supervisor makes a node a member when it has caught up, and puts it into rehab when it fails.</p>
             </Empty>
           </List>
         </>

@@ -1,17 +1,21 @@
 // The page of a database group. It shows the nodes with their roles and replication lag, and lets users change them.
+
 import { counted } from "../../format";
 import { Action } from "../../parts/Action";
 import { Heading } from "../../parts/basics";
 import { Badge, Loaded, seconds } from "../../parts/display";
 import { List } from "../../parts/List";
+import { useSteady } from "../../parts/steady";
 import { link } from "../../route";
 import { databasePath, POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
+import { refusalToDelete } from "../start/state";
 import type { Task } from "../tasks/kinds";
 import { Decisions } from "./Decisions";
 import { GroupGraph } from "./GroupGraph";
 import { type GroupInfo, type GroupNode, nodesOf } from "./groups";
 import { type Instance, NodeLink, useTopology } from "./topology";
+import { plainReason } from "./wording";
 
 /** Explains why a node is not yet a member of the group, for each status that the server reports. */
 const WAITS: Record<string, string> = {
@@ -22,26 +26,39 @@ const WAITS: Record<string, string> = {
   IndexNotUpToDate: "its indexes are catching up",
 };
 
+/** Builds the request that changes the order of the members or fixes it. It is refused if either has changed since. */
+function reorderCall(
+  { Name: name, NodesTopology: topology }: GroupInfo,
+  changed: { MembersOrder?: string[]; Fixed?: boolean },
+) {
+  const members = topology.Members.map((member) => member.NodeTag);
+  const isFixed = Boolean(topology.PriorityOrder?.length);
+  const body = { MembersOrder: members, Fixed: isFixed, ...changed, Was: members, WasFixed: isFixed };
+  return post(pathOf("admin/databases/reorder", { name }), body);
+}
+
 /** Shows the buttons that move a node up in the order of members, promote it, or remove it from the group. */
 function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo; node: GroupNode }) {
   const { Name: name, NodesTopology: topology } = group;
   const members = topology.Members.map((member) => member.NodeTag);
   const place = members.indexOf(tag);
-  /** The body of the request that swaps this member with the one before it. */
-  const order = {
-    MembersOrder: members.toSpliced(place, 1).toSpliced(place - 1, 0, tag),
-    Fixed: Boolean(topology.PriorityOrder?.length),
-  };
+  const swapped = members.toSpliced(place, 1).toSpliced(place - 1, 0, tag);
   return (
     <>
       {place > 0 && (
-        <Action label="Move up" needs="operator" call={post(pathOf("admin/databases/reorder", { name }), order)} />
+        <Action
+          label="Move up"
+          needs="operator"
+          call={reorderCall(group, { MembersOrder: swapped })}
+          done={`The order of the members is now ${swapped.join(", ")}.`}
+        />
       )}
       {role !== "Member" && (
         <Action
           label="Promote"
           needs="operator"
           title={`Make node ${tag} a member now?`}
+          done={`Node ${tag} is a member.`}
           call={post(pathOf("admin/databases/promote", { name, node: tag }))}
         >
           <p>
@@ -56,6 +73,8 @@ function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo
           kind="danger"
           needs="operator"
           title={`Remove ${name} from node ${tag}?`}
+          done={`Node ${tag} is leaving the group.`}
+          check={refusalToDelete}
           fields={[
             { name: "hard", type: "checkbox", label: `Delete its files on node ${tag}` },
             { name: "force", type: "checkbox", label: `Give up writes that only node ${tag} has` },
@@ -72,7 +91,10 @@ function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo
             },
           })}
         >
-          <p>The instance is removed once another member has all its writes.</p>
+          <p>
+            The node leaves the group once another member has all its writes, and its tasks move to other members. The
+            database then has one copy less.
+          </p>
           {group.NodesTopology.Status[tag].LastStatus === "NotResponding" && (
             <p class="error">
               Node {tag} does not respond. Writes that it has not sent will be missing from the database.
@@ -88,13 +110,9 @@ function NodeButtons({ group, node: { NodeTag: tag, role } }: { group: GroupInfo
 }
 
 /** Shows the group's switches: replacement of unreachable nodes, a fixed order of members, and paused replication. */
-function Options({ group: { Name: name, NodesTopology: topology } }: { group: GroupInfo }) {
+function Options({ group }: { group: GroupInfo }) {
+  const { Name: name, NodesTopology: topology } = group;
   const isPaused = topology.PausedReplication.length > 0;
-  const order = (Fixed: boolean) =>
-    post(pathOf("admin/databases/reorder", { name }), {
-      MembersOrder: topology.Members.map((member) => member.NodeTag),
-      Fixed,
-    });
   const isFixed = Boolean(topology.PriorityOrder?.length);
   const isDynamic = topology.DynamicNodesDistribution;
   return (
@@ -108,7 +126,9 @@ function Options({ group: { Name: name, NodesTopology: topology } }: { group: Gr
         <Action
           label={isDynamic ? "Never replace" : "Replace automatically"}
           needs="operator"
-          done="The option was changed."
+          done={
+            isDynamic ? "Unreachable nodes are no longer replaced." : "A node that stays unreachable will be replaced."
+          }
           call={post(pathOf("admin/databases/dynamic-node-distribution", { name, enabled: !isDynamic }))}
         />
       </div>
@@ -121,8 +141,8 @@ function Options({ group: { Name: name, NodesTopology: topology } }: { group: Gr
         <Action
           label={isFixed ? "Release the order" : "Keep this order"}
           needs="operator"
-          done="The option was changed."
-          call={order(!isFixed)}
+          done={isFixed ? "The order is no longer restored." : "This order will be restored after a failure."}
+          call={reorderCall(group, { Fixed: !isFixed })}
         />
       </div>
       <div class="bar">
@@ -139,13 +159,17 @@ function Options({ group: { Name: name, NodesTopology: topology } }: { group: Gr
         </span>
         {isPaused ? (
           <Action
+            key="resume"
             label="Resume replication"
+            done="Replication is on again."
             needs="operator"
             call={post(databasePath(name, "admin/replication/pause", { value: false }))}
           />
         ) : (
           <Action
+            key="pause"
             label="Pause replication"
+            done="Replication is paused."
             needs="operator"
             title={`Pause the replication of ${name}?`}
             fields={[
@@ -192,7 +216,7 @@ function Topology({
     const stale = indexes.filter((index) => index.IsStale).map((index) => index.Name);
     return (
       <>
-        {isDown(node.NodeTag) && <Badge text="unreachable" isBad />} {reason ?? WAITS[status]}
+        {isDown(node.NodeTag) && <Badge text="unreachable" isBad />} {reason ? plainReason(reason) : WAITS[status]}
         {node.role === "Rehab" && reason && !isDown(node.NodeTag) && WAITS[status] && (
           <small>Now: {WAITS[status]}</small>
         )}
@@ -274,7 +298,7 @@ function Topology({
                 cell: (link) =>
                   link.LagEtags ? (
                     <>
-                      {counted(link.LagEtags, "etag")}
+                      up to {counted(link.LagEtags, "change")}
                       <small>{seconds(link.LagSeconds)}</small>
                     </>
                   ) : (
@@ -291,10 +315,10 @@ function Topology({
 }
 
 export function Group({ database }: { database: string }) {
-  const answer = useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }, 1_000);
+  const answer = useSteady(useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }, 1_000));
   const instances =
     useAnswer<{ Nodes: Instance[] }>({ path: databasePath(database, "instances") }, POLL_MS).value?.Nodes ?? [];
-  const cluster = useTopology(POLL_MS).value;
+  const cluster = useSteady(useTopology(POLL_MS).value);
   const group = answer.value;
   const free = Object.keys(cluster?.Topology.AllNodes ?? {})
     .filter((tag) => group && !(tag in group.NodesTopology.Status))
@@ -319,7 +343,9 @@ export function Group({ database }: { database: string }) {
             ]}
             call={({ node }) => ({ method: "PUT", path: pathOf("admin/databases/node", { name: database, node }) })}
           >
-            <p class="quiet">It is a promotable until it has all documents and has indexed them.</p>
+            <p class="quiet">
+              It gets a copy of the database, and becomes a member when it has all documents and has indexed them.
+            </p>
           </Action>
         )}
       </Heading>

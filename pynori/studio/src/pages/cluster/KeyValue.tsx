@@ -1,4 +1,5 @@
 // The key-value service: a map of its shards with their leaders, its keys and its snapshots.
+
 import { useState } from "preact/hooks";
 import { count } from "../../format";
 import { checkbox } from "../../formValues";
@@ -8,6 +9,7 @@ import { Badge, Facts, Loaded } from "../../parts/display";
 import type { Values } from "../../parts/Field";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
+import { useSteady } from "../../parts/steady";
 import { linkWith, route } from "../../route";
 import { POLL_MS, pathOf, post, useAnswer } from "../../server";
 import { may } from "../../session";
@@ -126,6 +128,7 @@ function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { 
               node.IsLeaving && (
                 <Action
                   label="Keep"
+                  done={`Node ${node.Tag} stays in the cluster.`}
                   needs="clusterAdmin"
                   call={post(pathOf("admin/cluster/node/keep", { nodeTag: node.Tag }))}
                 />
@@ -164,7 +167,7 @@ function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { 
 }
 
 const Shards = () => (
-  <Loaded answer={useAnswer<Placement>({ path: "admin/shards" }, POLL_MS)}>
+  <Loaded answer={useSteady(useAnswer<Placement>({ path: "admin/shards" }, POLL_MS))}>
     {(placement) => <ShardMap placement={placement} />}
   </Loaded>
 );

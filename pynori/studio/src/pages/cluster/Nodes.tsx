@@ -1,5 +1,5 @@
 // Lists the nodes of the cluster with their roles and reachability, and has the actions that change the membership.
-import { count, counted, duration, size } from "../../format";
+import { counted, duration, size } from "../../format";
 import { Action } from "../../parts/Action";
 import { Empty } from "../../parts/basics";
 import { Badge, Facts, seconds } from "../../parts/display";
@@ -100,6 +100,7 @@ function Buttons({ node: { tag, url, role, isDown, isDrained, databases } }: { n
       )}
       {isDrained ? (
         <Action
+          key="end"
           label="End drain"
           needs="operator"
           call={change("drain", { value: false })}
@@ -107,7 +108,14 @@ function Buttons({ node: { tag, url, role, isDown, isDrained, databases } }: { n
         />
       ) : (
         !isDown && (
-          <Action label="Drain" needs="operator" title={`Drain node ${tag} for maintenance?`} call={change("drain")}>
+          <Action
+            key="drain"
+            label="Drain"
+            done={`Clients and tasks are moving off node ${tag}.`}
+            needs="operator"
+            title={`Drain node ${tag} for maintenance?`}
+            call={change("drain")}
+          >
             <p>
               Its clients, tasks and leadership move to other nodes. It keeps its data.
               {alone.length > 0 && ` It goes on serving ${namesOf(alone)}, which no other node has.`}
@@ -116,9 +124,22 @@ function Buttons({ node: { tag, url, role, isDown, isDrained, databases } }: { n
         )
       )}
       {role === "watcher" ? (
-        <Action label="Promote" needs="clusterAdmin" call={change("promote")} done={`Node ${tag} becomes a member.`} />
+        <Action
+          key="promote"
+          label="Promote"
+          needs="clusterAdmin"
+          call={change("promote")}
+          done={`Node ${tag} becomes a member.`}
+        />
       ) : (
-        <Action label="Demote" needs="clusterAdmin" title={`Demote node ${tag} to a watcher?`} call={change("demote")}>
+        <Action
+          key="demote"
+          label="Demote"
+          needs="clusterAdmin"
+          title={`Make node ${tag} a watcher?`}
+          done={`Node ${tag} becomes a watcher.`}
+          call={change("demote")}
+        >
           <p>It keeps its databases and tasks, but no longer votes and cannot lead.</p>
         </Action>
       )}
@@ -163,7 +184,7 @@ function Reach({ cluster, node: { tag } }: { cluster: Topology; node: Node }) {
         <Badge text="reachable" />
         <small>
           {seen.EntriesBehind
-            ? `${count(seen.EntriesBehind)} behind in the Raft log`
+            ? `${counted(seen.EntriesBehind, "cluster change")} behind`
             : trip != null && `round trip ${duration(trip)}`}
         </small>
       </>

@@ -79,10 +79,13 @@ function Errors(props: Props) {
             <div class="bar">
               <Action
                 label="Clear errors"
+                done="The list of errors is empty."
                 needs="write"
                 title={`Clear the list of errors of ${index.Name}?`}
                 call={{ method: "DELETE", path: databasePath(database, "indexes/errors", { name: index.Name }) }}
-              />
+              >
+                <p>This clears the list on this node. The documents that failed are not indexed again.</p>
+              </Action>
             </div>
           )}
         </>
@@ -289,12 +292,15 @@ function Buttons({ database, index }: Props) {
           {index.Status !== "Disabled" && (
             <Action
               label="Disable"
+              done={`The index ${name} is disabled on all nodes. Queries get its old entries.`}
               needs="admin"
               call={post(databasePath(database, "admin/indexes/disable", { name }))}
             />
           )}
           <Action
             label="Priority"
+            title={`Change the priority of ${name}`}
+            done="The priority is changed on all nodes."
             submit="Save"
             needs="write"
             fields={[
@@ -305,6 +311,8 @@ function Buttons({ database, index }: Props) {
           {!isAutomatic(index) && (
             <Action
               label="Lock"
+              title={`Lock or unlock ${name}`}
+              done="The lock is changed on all nodes."
               submit="Save"
               needs="write"
               call={(values) => set("lock", values)}
@@ -324,6 +332,7 @@ function Buttons({ database, index }: Props) {
           )}
           <Action
             label="Rebuild"
+            done={`The index ${name} is being rebuilt on this node.`}
             kind="danger"
             needs="write"
             title={`Rebuild the index ${name}?`}
@@ -332,6 +341,8 @@ function Buttons({ database, index }: Props) {
             <p>
               Its {count(index.EntriesCount)} entries on this node are deleted, and queries give stale results until it
               has caught up.
+              {index.Type === "MapReduce" &&
+                " If it writes its results to a collection, those documents are deleted and written again."}
             </p>
           </Action>
         </>
@@ -341,13 +352,14 @@ function Buttons({ database, index }: Props) {
         kind="danger"
         needs="write"
         title={`Delete the index ${name}?`}
+        done={`The index ${name} is deleted.`}
         call={{ method: "DELETE", path }}
         onDone={() => go(linkWithin("databases/indexes"))}
       >
         <p>
           {isReplacement(index)
             ? "The index that it was to replace stays as it is."
-            : "It is deleted on every node. Documents are not changed."}
+            : "It is deleted on every node, and queries that name it fail. Documents are not changed."}
         </p>
       </Action>
     </>

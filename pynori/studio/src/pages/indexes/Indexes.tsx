@@ -1,9 +1,11 @@
 // The indexes of a database on this node: state, lag, errors and progress. With `name`, one of them in detail.
+
 import { count, quoted, size } from "../../format";
 import { Action } from "../../parts/Action";
 import { Empty, Heading } from "../../parts/basics";
 import { Argument, filtered, Loaded } from "../../parts/display";
 import { List } from "../../parts/List";
+import { useSteady } from "../../parts/steady";
 import { linkWithin, route } from "../../route";
 import { databasePath, POLL_MS, post, useAnswer } from "../../server";
 import { may, nodeTag } from "../../session";
@@ -14,7 +16,9 @@ import { type IndexStats, kindOf, Lag, PauseButton, State } from "./status";
 const FILTER_ROWS_MIN = 8;
 
 export function Indexes({ database }: { database: string }) {
-  const answer = useAnswer<{ Results: IndexStats[] }>({ path: databasePath(database, "indexes/stats") }, POLL_MS);
+  const answer = useSteady(
+    useAnswer<{ Results: IndexStats[] }>({ path: databasePath(database, "indexes/stats") }, POLL_MS),
+  );
   const own = nodeTag.value ? { path: databasePath(database, "instances", { node: nodeTag.value }) } : undefined;
   const lags = useAnswer<{ Nodes: Instance[] }>(own, POLL_MS).value?.Nodes[0]?.Indexes;
   const lagOf = (index: IndexStats) => lags?.find((lag) => lag.Name === index.Name)?.LagSeconds;
@@ -37,6 +41,11 @@ export function Indexes({ database }: { database: string }) {
           <Action
             label={isPaused ? "Resume all" : "Pause all"}
             needs="admin"
+            done={
+              isPaused
+                ? "The indexes of this node are running again."
+                : "The indexes of this node are paused until you resume them or it restarts."
+            }
             call={post(databasePath(database, `admin/indexes/${isPaused ? "start" : "stop"}`))}
           />
         )}

@@ -66,17 +66,20 @@ export function Lag({ index, lagSeconds }: { index: IndexStats; lagSeconds?: num
   );
 }
 
+/** For each status of an index, the button that changes it. */
+const SWITCHES: Record<string, { label: string; path: string; outcome: string }> = {
+  Disabled: { label: "Enable", path: "enable", outcome: "is enabled on all nodes" },
+  Paused: { label: "Resume", path: "start", outcome: "is no longer paused" },
+  Running: { label: "Pause", path: "stop", outcome: "is paused on this node until you resume it or the node restarts" },
+};
+
 /** Shows the button that pauses a running index, resumes a paused one, or enables a disabled one. */
 export function PauseButton({ database, index }: { database: string; index: IndexStats }) {
-  const [label, path] =
-    index.Status === "Disabled"
-      ? ["Enable", "enable"]
-      : index.Status === "Paused"
-        ? ["Resume", "start"]
-        : ["Pause", "stop"];
+  const { label, path, outcome } = SWITCHES[index.Status] ?? SWITCHES.Running;
   return (
     <Action
       label={label}
+      done={`The index ${index.Name} ${outcome}.`}
       needs="admin"
       call={post(databasePath(database, `admin/indexes/${path}`, { name: index.Name }))}
     />

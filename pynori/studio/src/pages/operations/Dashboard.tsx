@@ -1,12 +1,13 @@
 // All nodes at a glance, with the key figures of the last hour. Later requests fetch only what is new.
 import { useEffect, useMemo, useState } from "preact/hooks";
-import { count, counted, dateOf, duration, size } from "../../format";
+import { count, dateOf, duration, size } from "../../format";
+import { AlertCount } from "../../frame";
 import { Heading, Pending } from "../../parts/basics";
 import { Badge, seconds } from "../../parts/display";
 import { Chart } from "../../parts/heavy";
 import { List } from "../../parts/List";
 import { link } from "../../route";
-import { type Answer, ask, pathOf, useAnswer } from "../../server";
+import { type Answer, ask, pathOf } from "../../server";
 
 const [SAMPLE_MS, HOUR_MS] = [5_000, 3_600_000];
 
@@ -19,6 +20,8 @@ interface NodeHistory {
   Version?: string;
   UptimeSeconds?: number;
   Samples?: Sample[];
+  /** The samples that other nodes have copied, if this one is down or has restarted. */
+  KeptSamples?: Sample[];
   Latest?: Sample;
   Databases?: {
     Name: string;
@@ -52,19 +55,33 @@ const CHARTS: [string, string, (value: number) => string][] = [
   ["Free disk space", "DiskFreeBytes", size],
 ];
 
-/** Adds newly fetched samples to the earlier ones, and drops those more than an hour older than a node's newest. */
+/** Adds newly fetched samples to the earlier ones, and drops those more than an hour older than the newest of all. */
 function merged(earlier: History | undefined, nodes: NodeHistory[]): History {
+  const roundedTime = (sample: Sample) => Math.round(dateOf(sample.Time).getTime() / SAMPLE_MS) * SAMPLE_MS;
+  const timedByTag = nodes.map(({ Tag: tag, Samples: own = [], KeptSamples: kept = [] }) => ({
+    tag,
+    timed: [
+      ...(earlier?.samples.get(tag) ?? []),
+      ...[...kept, ...own].map((sample) => [roundedTime(sample), sample] as const),
+    ],
+  }));
+  const newest = Math.max(...timedByTag.map(({ timed }) => Math.max(...timed.map(([time]) => time))));
   const samples = new Map(
-    nodes.map(({ Tag: tag, Samples: fresh = [] }) => {
-      const timed = fresh.map(
-        (sample) => [Math.round(dateOf(sample.Time).getTime() / SAMPLE_MS) * SAMPLE_MS, sample] as const,
-      );
-      const all = [...(earlier?.samples.get(tag) ?? []), ...timed];
-      const newest = Math.max(...all.map(([time]) => time));
-      return [tag, new Map(all.filter(([time]) => time > newest - HOUR_MS))];
-    }),
+    timedByTag.map(({ tag, timed }) => [tag, new Map(timed.filter(([time]) => time > newest - HOUR_MS))]),
   );
   return { nodes, samples };
+}
+
+/** Tells when the last sample of a node that is down was taken. */
+function Silence({ node, history }: { node: NodeHistory; history: History }) {
+  const lastMs = Math.max(...history.samples.get(node.Tag)!.keys());
+  return (
+    <>
+      <Badge text="down or unreachable" isBad />{" "}
+      {lastMs > 0 ? `Its curves end at ${new Date(lastMs).toLocaleTimeString()}.` : "No other node has its curves."}
+      <small>{node.Error}</small>
+    </>
+  );
 }
 
 /** Polls the samples of all nodes while the page is visible and not paused. */
@@ -103,7 +120,11 @@ function Charts({ history }: { history: History }) {
     const nodes = [...history.samples].toSorted(([one], [other]) => one.localeCompare(other));
     const x = [...new Set(nodes.flatMap(([, samples]) => [...samples.keys()]))].toSorted((one, other) => one - other);
     // Rounding sometimes leaves a time without a sample. The previous sample fills it, so the line has no false gap.
-    const at = (samples: Map<number, Sample>, time: number) => samples.get(time) ?? samples.get(time - SAMPLE_MS);
+    const isDown = (tag: string) => history.nodes.some((node) => node.Tag === tag && node.Error);
+    function at(tag: string, samples: Map<number, Sample>, time: number) {
+      const hasEnded = isDown(tag) && !samples.has(time + SAMPLE_MS);
+      return samples.get(time) ?? (hasEnded ? undefined : samples.get(time - SAMPLE_MS));
+    }
     return x.length < 2
       ? []
       : CHARTS.map(([label, name, format]) => ({
@@ -111,8 +132,8 @@ function Charts({ history }: { history: History }) {
           x,
           format,
           series: nodes.map(([tag, samples]) => ({
-            label: tag,
-            values: x.map((time) => at(samples, time)?.[name] ?? null),
+            label: isDown(tag) ? `${tag} (down)` : tag,
+            values: x.map((time) => at(tag, samples, time)?.[name] ?? null),
           })),
         }));
   }, [history]);
@@ -132,7 +153,6 @@ function Charts({ history }: { history: History }) {
 export function Dashboard() {
   const [isPaused, setPaused] = useState(false);
   const answer = useHistory(isPaused);
-  const alerts = useAnswer<{ Alerts: unknown[] }>({ path: "alerts" }, 2 * SAMPLE_MS).value?.Alerts.length;
   const nodes = answer.value?.nodes.toSorted((one, other) => one.Tag.localeCompare(other.Tag)) ?? [];
   const databases = nodes
     .flatMap(({ Tag, Databases: own = [] }) => own.map((database) => ({ Tag, ...database })))
@@ -146,11 +166,7 @@ export function Dashboard() {
   return (
     <>
       <Heading title="Dashboard" note="The last hour of every node">
-        {Boolean(alerts) && (
-          <a class="badge warning" href={link("server", {})}>
-            {counted(alerts!, "alert")}
-          </a>
-        )}
+        <AlertCount address={link("server", {})} />
         <button type="button" onClick={() => setPaused(!isPaused)}>
           {isPaused ? "Resume" : "Pause"}
         </button>
@@ -168,10 +184,7 @@ export function Dashboard() {
                 kind: "wrap",
                 cell: (node) =>
                   node.Error ? (
-                    <>
-                      <Badge text="unreachable" isBad />
-                      <small>{node.Error}</small>
-                    </>
+                    <Silence node={node} history={answer.value!} />
                   ) : (
                     `${node.Role}, up for ${seconds(node.UptimeSeconds!)}, version ${node.Version}`
                   ),

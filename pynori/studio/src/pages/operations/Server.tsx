@@ -1,29 +1,20 @@
 // The operation of the nodes: alerts, queries, requests, logs, reports, backups, certificates and settings.
 import type { ComponentType } from "preact";
-import { Action } from "../../parts/Action";
+import { type Alert, alertSummary } from "../../alerts";
+import { Backquoted, WithCommands } from "../../parts/Backquoted";
 import { chosenTab, Empty, Heading, lazy, Tabs } from "../../parts/basics";
+import { Download } from "../../parts/Download";
 import { Ago, Argument, Badge, filtered, Loaded } from "../../parts/display";
 import { List } from "../../parts/List";
 import { linkWith, route } from "../../route";
-import { POLL_MS, pathOf, post, urlOf, useAnswer } from "../../server";
+import { POLL_MS, pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { NodeChoice } from "../cluster/topology";
 import { alertLink } from "./alertPage";
 import { Certificates } from "./Certificates";
+import { DismissAlert } from "./DismissAlert";
 import { Logs, Requests, SlowQueries } from "./feeds";
 import { Indexing, RunningQueries, Storage, Threads, useReport } from "./reports";
-
-interface Alert {
-  Id: string;
-  Nodes: string[];
-  Database?: string;
-  Kind: string;
-  Severity: string;
-  State: string;
-  Text: string;
-  Advice?: string;
-  Since: string;
-}
 
 /** Lists the alerts of all nodes, and lets the user dismiss them. */
 function Alerts() {
@@ -32,8 +23,6 @@ function Alerts() {
     { path: pathOf("alerts", { all }) },
     2 * POLL_MS,
   );
-  const mayDismiss = (alert: Alert) =>
-    alert.State === "active" && (alert.Database ? may("admin", alert.Database) : may("operator"));
   return (
     <Loaded answer={answer}>
       {({ Alerts: alerts, Nodes: nodes }) => (
@@ -46,6 +35,7 @@ function Alerts() {
                 </p>
               ),
           )}
+          {!all && alerts.length > 0 && <p class="quiet">{alertSummary(alerts)}</p>}
           <List
             label="Alerts"
             rows={alerts}
@@ -66,8 +56,10 @@ function Alerts() {
                 kind: "wrap",
                 cell: (alert) => (
                   <>
-                    {alert.Text}
-                    <small>{alert.Advice}</small>
+                    <WithCommands text={alert.Text} />
+                    <small>
+                      <Backquoted text={alert.Advice} />
+                    </small>
                   </>
                 ),
               },
@@ -80,10 +72,7 @@ function Alerts() {
               {
                 title: "Actions",
                 kind: "actions",
-                cell: (alert) =>
-                  mayDismiss(alert) && (
-                    <Action label="Dismiss" call={post(pathOf("admin/alerts/dismiss", { id: alert.Id }))} />
-                  ),
+                cell: (alert) => <DismissAlert alert={alert} />,
               },
             ]}
           >
@@ -179,6 +168,8 @@ const VIEWS = {
   Settings,
 };
 
+const packageName = () => `pynori-${new Date().toISOString().slice(0, 19).replace(/[-:]/g, "").replace("T", "-")}.zip`;
+
 export function Server() {
   const views: Record<string, ComponentType<{ database?: string }>> = may("operator") ? VIEWS : { Alerts };
   const View = views[chosenTab(Object.keys(views))];
@@ -186,14 +177,9 @@ export function Server() {
     <>
       <Heading title="Server">
         {may("operator") && (
-          <a
-            class="button"
-            href={urlOf("admin/monitoring/package")}
-            download
-            title="Reports of all nodes, without secrets and without the contents of documents"
-          >
-            Download debug package
-          </a>
+          <span title="Reports of all nodes, without secrets and without the contents of documents">
+            <Download label="Download debug package" name={packageName()} call={{ path: "admin/monitoring/package" }} />
+          </span>
         )}
       </Heading>
       <Tabs names={Object.keys(views)} />

@@ -1,9 +1,9 @@
 // The import of a RavenDB dump: what it contains, and what was left out.
-import { useEffect, useState } from "preact/hooks";
+import { useContext, useEffect, useState } from "preact/hooks";
 import { fieldsOf } from "../../fields";
 import { count, counted } from "../../format";
 import type { JsonObject } from "../../json";
-import { Pending, Problem } from "../../parts/basics";
+import { KnownCollections, Pending, Problem } from "../../parts/basics";
 import { Field } from "../../parts/Field";
 import { Table } from "../../parts/Table";
 import { linkWithin } from "../../route";
@@ -115,6 +115,7 @@ function Result({ imported: { Documents: documents, LeftOut: leftOut } }: { impo
 /** Previews a dump, and imports it when the user asks. */
 export function DumpImport({ database, file }: { database: string; file: File }) {
   const [answer, setAnswer] = useState<Answer<Preview>>({});
+  const stored = useContext(KnownCollections)?.CountOfDocuments ?? 0;
   const [imported, setImported] = useState<Imported>();
   useEffect(() => {
     const controller = new AbortController();
@@ -132,7 +133,11 @@ export function DumpImport({ database, file }: { database: string; file: File })
   });
   return (
     <>
-      <p>The documents and indexes of the dump replace those of {database} that have the same ids and names.</p>
+      <p class={stored && !imported ? "note warning" : ""}>
+        {stored > 0 && !imported && `${database} already has ${counted(stored, "document")}. `}
+        The documents and indexes of the dump replace those of {database} that have the same ids and names. Deletions
+        and settings that the dump has are applied too.
+      </p>
       <Run
         database={database}
         callOf={callOf}

@@ -1,10 +1,12 @@
 // Imports files, one at a time, each after a preview.
+
 import { useEffect, useState } from "preact/hooks";
 import { size } from "../../format";
 import { Heading } from "../../parts/basics";
 import { FileDrop } from "../../parts/FileDrop";
 import { droppedFiles } from "./creating";
 import { DumpImport } from "./DumpImport";
+import { chosenFiles, unfinishedFiles } from "./importDrafts";
 import { TableImport } from "./TableImport";
 
 const DUMP_NAME = /\.ravendb(dump|-(full|incremental)-backup)$/i;
@@ -24,10 +26,14 @@ function FileImport({ database, file }: { database: string; file: File }) {
 
 export function Import({ database }: { database: string }) {
   // `round` counts the choices of files, so that each new choice resets the preview.
-  const [{ files, index, round }, setChosen] = useState({ files: droppedFiles.peek(), index: 0, round: 0 });
+  const [{ files, index, round }, setChosen] = useState(() => {
+    const dropped = droppedFiles.peek();
+    return { files: dropped.length ? dropped : unfinishedFiles(database), index: 0, round: 0 };
+  });
   useEffect(() => {
     droppedFiles.value = [];
-  }, []);
+    chosenFiles.set(database, files);
+  }, [files]);
   const file = files[index];
   return (
     <>

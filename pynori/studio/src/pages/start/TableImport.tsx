@@ -1,16 +1,19 @@
 // The import of a CSV, JSON or Excel file: a preview of its columns and types, which follows the options.
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import { count, counted } from "../../format";
 import { type JsonObject, member } from "../../json";
-import { download, Pending } from "../../parts/basics";
+import { download, KnownCollections, Pending } from "../../parts/basics";
 import { Field, type Values } from "../../parts/Field";
 import { List } from "../../parts/List";
 import { Table } from "../../parts/Table";
 import { linkWithin } from "../../route";
 import { type Answer, ask, databasePath } from "../../server";
-import { nameForFile } from "./creating";
+import { nameForFile, nameFrom } from "./creating";
+import { type ImportDraft, importDrafts } from "./importDrafts";
+import { describeEffect } from "./importEffect";
 import { Advice, LISTS, type OnAdvice, OPTIONS } from "./importOptions";
 import { PREVIEW_SIZE_BYTES, Run } from "./running";
+import { isWorthImporting, type Sheet, sheetLabel, useSheets } from "./sheets";
 
 const PEEK_SIZE_BYTES = 65_536;
 const TYPING_PAUSE_MS = 300;
@@ -34,6 +37,8 @@ interface Preview {
   Notes: string[];
   RowsRead: number;
   IsWholeFile: boolean;
+  RowsWithoutId: number;
+  RowsReplacing: number;
   Rows: { Id: string | null; Document: JsonObject }[];
   RejectedRows: Rejection[];
   Error: string | null;
@@ -130,9 +135,9 @@ function Previewed({ preview, types, onAdvice }: { preview: Preview; types: Valu
 
 /**
  * Fetches the preview for the options in `path`, once typing pauses. If the beginning of the file mentions @collection,
- * its rows name their own collections. The first run then calls `onExport`, which clears the options.
+ * its rows name their own collections. The first run then calls `onExport`, which clears the options, if it is given.
  */
-function usePreview(path: string, file: File, onExport: () => void): Answer<Preview> {
+function usePreview(path: string, file: File, onExport?: () => void): Answer<Preview> {
   const [answer, setAnswer] = useState<Answer<Preview>>({});
   const isFirst = useRef(true);
   useEffect(() => {
@@ -141,7 +146,8 @@ function usePreview(path: string, file: File, onExport: () => void): Answer<Prev
     const isCut = file.size > PREVIEW_SIZE_BYTES && !/\.(xlsx|xlsm|zip)$/i.test(file.name);
     const timer = setTimeout(
       async () => {
-        const isExport = isFirst.current && (await file.slice(0, PEEK_SIZE_BYTES).text()).includes("@collection");
+        const isExport =
+          onExport && isFirst.current && (await file.slice(0, PEEK_SIZE_BYTES).text()).includes("@collection");
         isFirst.current = false;
         if (isExport) return onExport();
         const found = await ask<Preview>(
@@ -160,10 +166,58 @@ function usePreview(path: string, file: File, onExport: () => void): Answer<Prev
   return answer;
 }
 
-/** Shows the options and the preview of a file, and imports it. It calls `onDump` if the file is a RavenDB dump. */
-export function TableImport({ database, file, onDump }: { database: string; file: File; onDump: () => void }) {
-  const [options, setOptions] = useState<Values>({ collection: nameForFile(file) });
-  const [types, setTypes] = useState<Values>({});
+/** Warns of what the import will do to the documents that are stored already. */
+function Effect({ preview, collection }: { preview: Preview; collection?: string }) {
+  const known = useContext(KnownCollections);
+  const counts = Object.entries(known?.Collections ?? {});
+  const [name, stored] = collection
+    ? (counts.find(([other]) => other.toLowerCase() === collection.toLowerCase()) ?? [collection, 0])
+    : [undefined, known?.CountOfDocuments ?? 0];
+  const text = describeEffect({
+    collection: name,
+    stored,
+    rowsRead: preview.RowsRead,
+    isWholeFile: preview.IsWholeFile,
+    rowsWithoutId: preview.RowsWithoutId,
+    rowsReplacing: preview.RowsReplacing,
+  });
+  return text ? <p class="note warning">{text}</p> : null;
+}
+
+/** Proposes a collection. If a workbook has several sheets to import, each is named after its sheet. */
+function collectionFor(file: File, sheets: Sheet[], sheet?: string): string {
+  const isNamed = sheet && sheets.filter(isWorthImporting).length > 1;
+  return isNamed ? nameFrom(sheet) : nameForFile(file);
+}
+
+function firstDraft(file: File, sheets: Sheet[]): ImportDraft {
+  const sheet = sheets.length > 1 ? (sheets.find(isWorthImporting) ?? sheets[0]).Name : "";
+  return { options: { collection: collectionFor(file, sheets, sheet), sheet }, types: {} };
+}
+
+interface Props {
+  database: string;
+  file: File;
+  /** Is called if the file turns out to be a RavenDB dump. */
+  onDump: () => void;
+}
+
+export function TableImport(props: Props) {
+  const sheets = useSheets(props.database, props.file);
+  return sheets ? <ImportForm {...props} sheets={sheets} /> : <Pending answer={{}} />;
+}
+
+/** Shows the options and the preview of a file, and imports it. */
+function ImportForm({ database, file, onDump, sheets }: Props & { sheets: Sheet[] }) {
+  const [draft, setDraft] = useState(() => importDrafts.get(file) ?? firstDraft(file, sheets));
+  const { options, types } = draft;
+  function edit(changed: Partial<ImportDraft>) {
+    const edited = { ...draft, ...changed };
+    importDrafts.set(file, edited);
+    setDraft(edited);
+  }
+  const setOptions = (changed: Values) => edit({ options: changed });
+  const setTypes = (changed: Values) => edit({ types: changed });
   const [imported, setImported] = useState<Imported>();
   const form = useRef<HTMLDivElement>(null);
   const valuesOf = (name: string, text: string) =>
@@ -176,9 +230,12 @@ export function TableImport({ database, file, onDump }: { database: string; file
       .map((pair) => pair.join("=")),
   };
   const path = databasePath(database, "import", { ...given, "dry-run": true });
-  const answer = usePreview(path, file, () => setOptions({}));
+  const clearOptions = () => setDraft({ options: {}, types: {} });
+  const answer = usePreview(path, file, importDrafts.has(file) || sheets.length ? undefined : clearOptions);
   const error = answer.error ?? answer.value?.Error;
-  useEffect(() => void (answer.error?.startsWith("this is a RavenDB dump") && onDump()), [answer]);
+  useEffect(() => {
+    if (answer.error?.startsWith("this is a RavenDB dump")) onDump();
+  }, [answer]);
   useEffect(() => setImported(undefined), [path]);
 
   /** Applies an option that the server has advised. Without a value, it moves the focus to the option's field. */
@@ -191,6 +248,19 @@ export function TableImport({ database, file, onDump }: { database: string; file
     else
       setOptions({ ...options, [name]: LISTS.includes(name) && options[name] ? `${options[name]}; ${value}` : value });
   };
+
+  /** Switches to another sheet, and drops the choices that name columns. A typed collection stays. */
+  function chooseSheet(sheet: string) {
+    const isProposed = options.collection === collectionFor(file, sheets, options.sheet);
+    const collection = isProposed ? collectionFor(file, sheets, sheet) : options.collection;
+    edit({ options: { ...options, sheet, collection, "id-field": "" }, types: {} });
+  }
+
+  function finish(result?: Imported) {
+    if (result) importDrafts.delete(file);
+    setImported(result);
+  }
+
   const bound = (name: string) => ({
     name,
     value: options[name],
@@ -208,6 +278,15 @@ export function TableImport({ database, file, onDump }: { database: string; file
     <>
       <div class="stack" ref={form}>
         <div class="fields">
+          {sheets.length > 1 && (
+            <Field
+              label="Sheet"
+              name="sheet"
+              value={options.sheet}
+              options={sheets.map((sheet) => [sheet.Name, sheetLabel(sheet)])}
+              onChange={chooseSheet}
+            />
+          )}
           <Field label="Collection" placeholder="From each row's @metadata" {...bound("collection")} />
           <Field label="Id column" options={[["", "Automatic"], ...columns]} {...bound("id-field")} />
         </div>
@@ -220,11 +299,12 @@ export function TableImport({ database, file, onDump }: { database: string; file
           </div>
         </details>
       </div>
+      {answer.value && !imported && <Effect preview={answer.value} collection={options.collection} />}
       <Run
         database={database}
         callOf={callOf}
         disabled={answer.status === 400 && file.size <= PREVIEW_SIZE_BYTES}
-        onResult={setImported}
+        onResult={finish}
       />
       {imported ? (
         <>
@@ -233,6 +313,9 @@ export function TableImport({ database, file, onDump }: { database: string; file
             {imported.Replaced ? `, of which ${count(imported.Replaced)} replaced existing ones` : ""}.{" "}
             <a href={linkWithin("databases/documents", { collection: options.collection })}>Show the documents</a>
           </p>
+          {Boolean(answer.value?.RowsWithoutId) && !imported.RejectedRows.length && (
+            <p class="quiet">Importing this file again would add its rows a second time.</p>
+          )}
           <Remarks of={imported} onAdvice={onAdvice} />
         </>
       ) : (

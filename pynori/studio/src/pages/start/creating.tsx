@@ -1,6 +1,9 @@
 // The actions that create a database: an empty one, one with sample data, or one for an imported file.
+
 import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
+import { recentDatabases } from "../../DatabaseChoice";
+import { bestMatches, compareNames } from "../../names";
 import { Action } from "../../parts/Action";
 import { Problem } from "../../parts/basics";
 import { Dialog } from "../../parts/Dialog";
@@ -8,9 +11,11 @@ import type { FieldSpec, Values } from "../../parts/Field";
 import { FileDrop } from "../../parts/FileDrop";
 import { Form } from "../../parts/Form";
 import { perform } from "../../parts/performing";
-import { go, link } from "../../route";
+import { go, leave, link } from "../../route";
 import { type Call, databasePath, pathOf, useAnswer } from "../../server";
 import { nodeTag } from "../../session";
+
+const DATABASES_OFFERED = 16;
 
 /** The files that wait for the import page. */
 export const droppedFiles = signal<File[]>([]);
@@ -21,15 +26,15 @@ export const sampleCall = (database: string): Call => ({
   path: databasePath(database, "studio/sample-data", { own: true }),
 });
 
-/** Derives a name for a database or collection from a file's name. RavenDB names dumps "Dump of NAME DATE". */
-export function nameForFile(file: File): string {
-  const words = file.name
-    .normalize()
-    .replace(/^Dump of (\S+) .*/, "$1")
-    .replace(/(\.[a-z][\w-]*)+$/i, "")
-    .match(/[\p{L}\p{N}]+/gu) ?? ["Data"];
+/** Derives a name for a database or collection from the words of a text. */
+export function nameFrom(text: string): string {
+  const words = text.normalize().match(/[\p{L}\p{N}]+/gu) ?? ["Data"];
   return words.map((word) => word[0].toUpperCase() + word.slice(1)).join("");
 }
+
+/** Derives such a name from that of a file. RavenDB names dumps "Dump of NAME DATE". */
+export const nameForFile = (file: File) =>
+  nameFrom(file.name.replace(/^Dump of (\S+) .*/, "$1").replace(/(\.[a-z][\w-]*)+$/i, ""));
 
 /** Returns the name, with a number appended if it is taken. */
 function unused(name: string, taken: string[]): string {
@@ -110,12 +115,41 @@ export function LoadSample({ taken }: { taken: string[] }) {
   );
 }
 
+/** Offers a button for each database. Of many, it offers the recent ones first, and a filter. */
+function ExistingDatabases({ names, onChoose }: { names: string[]; onChoose: (name: string) => void }) {
+  const [filter, setFilter] = useState("");
+  const ordered = [...new Set([...recentDatabases(names), ...names.toSorted(compareNames)])];
+  return (
+    <div class="stack" role="group" aria-labelledby="existing">
+      <span id="existing">Or preview it in an existing database</span>
+      {names.length > DATABASES_OFFERED && (
+        <input
+          type="search"
+          aria-label="Filter the databases"
+          placeholder={`Filter ${names.length} databases`}
+          value={filter}
+          onInput={(event) => setFilter(event.currentTarget.value)}
+        />
+      )}
+      <div class="bar">
+        {bestMatches(ordered, filter, (name) => name)
+          .slice(0, DATABASES_OFFERED)
+          .map((name) => (
+            <button type="button" onClick={() => onChoose(name)}>
+              {name}
+            </button>
+          ))}
+      </div>
+    </div>
+  );
+}
+
 /** Takes dropped files, asks for a new or existing database, and opens its import page with them. */
 export function DatabaseForFile({ taken }: { taken: string[] }) {
   const [files, setFiles] = useState<File[]>([]);
   function open(database: string) {
     droppedFiles.value = files;
-    go(link("databases/import", { database }));
+    leave(link("databases/import", { database }));
   }
   return (
     <>
@@ -133,18 +167,7 @@ export function DatabaseForFile({ taken }: { taken: string[] }) {
             onDone={({ Name }) => open(Name)}
             fields={[{ name: "name", label: "Name", value: unused(nameForFile(files[0]), taken), required: true }]}
           />
-          {taken.length > 0 && (
-            <div class="field" role="group" aria-labelledby="existing">
-              <span id="existing">Or preview it in an existing database</span>
-              <div class="bar">
-                {taken.map((name) => (
-                  <button type="button" onClick={() => open(name)}>
-                    {name}
-                  </button>
-                ))}
-              </div>
-            </div>
-          )}
+          {taken.length > 0 && <ExistingDatabases names={taken} onChoose={open} />}
         </Dialog>
       )}
     </>

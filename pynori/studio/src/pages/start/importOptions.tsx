@@ -12,7 +12,6 @@ export const OPTIONS: FieldSpec[] = [
   { name: "quote", label: "Quotes", options: [DETECT, "double", "single", "none"] },
   { name: "heading-line", label: "Line of the header", placeholder: "0 for none" },
   { name: "columns", label: "Column names", placeholder: "Name,Age" },
-  { name: "sheet", label: "Sheet" },
   { name: "rows-at", label: "Path of the rows in JSON", placeholder: "data.items" },
   { name: "format", label: "Format", options: [DETECT, "csv", "json", "jsonl", "xlsx"] },
   { name: "text", label: "All values as text", type: "checkbox" },
@@ -28,6 +27,7 @@ const NAMED: FieldSpec[] = [
   ...OPTIONS,
   { name: "collection", label: "Collection" },
   { name: "id-field", label: "Id column" },
+  { name: "sheet", label: "Sheet" },
   { name: "type", label: "Type" },
 ];
 const QUOTED = String.raw`'(?:[^'\\]|\\.)*'|"(?:[^"\\]|\\.)*"`;

@@ -13,6 +13,10 @@ export const isRemote = (database: Database) => database.State.includes("not on 
 /** Returns the reason why the server did not enable or disable a database, if it gave one. */
 export const refusalOf = ({ Status }: { Status: { Reason?: string }[] }) => Status[0].Reason;
 
+/** Finds out that a deletion was ignored, which the server tells only by the index -1. */
+export const refusalToDelete = ({ RaftCommandIndex }: { RaftCommandIndex: number }) =>
+  RaftCommandIndex === -1 && "Nothing was deleted, because the database is protected from deletion.";
+
 export const Enable = ({ name }: { name: string }) => (
   <Action
     label="Enable"

@@ -1,0 +1,34 @@
+// Says what an import will do to the documents that are stored already.
+import { count, counted } from "../../format";
+
+export interface ImportFacts {
+  collection?: string;
+  /** The number of documents that the collection has. */
+  stored: number;
+  rowsRead: number;
+  isWholeFile: boolean;
+  rowsWithoutId: number;
+  rowsReplacing: number;
+}
+
+/** Returns the sentences, or an empty string if no stored document is concerned. */
+export function describeEffect(facts: ImportFacts): string {
+  const { collection, stored, rowsRead, isWholeFile, rowsWithoutId, rowsReplacing } = facts;
+  if (!stored && !rowsReplacing) return "";
+  const rows = (number: number) =>
+    isWholeFile ? counted(number, "row") : `${count(number)} of the first ${counted(rowsRead, "row")}`;
+  const sentences = stored ? [`${collection ?? "The database"} already has ${counted(stored, "document")}.`] : [];
+  if (rowsReplacing) sentences.push(`${rows(rowsReplacing)} will replace a stored document with the same id.`);
+  if (rowsWithoutId)
+    sentences.push(
+      `${rows(rowsWithoutId)} without an id will be added, even if this file was imported completely before.`,
+      "To replace documents instead, import with an id column each time.",
+    );
+  if (!rowsReplacing && !rowsWithoutId)
+    sentences.push(
+      isWholeFile
+        ? "No row has the id of one of them, so they stay as they are."
+        : `None of the first ${counted(rowsRead, "row")} has the id of one of them. A later row that does will replace it.`,
+    );
+  return sentences.join(" ");
+}
