@@ -118,7 +118,7 @@ async def _serve(loaded: Loaded) -> None:
     server.tasks.start("garbage collection", FullCollections(server.clock).run())
     server.tasks.start("pressure monitor", server.pressure.watch())
     server.tasks.start("monitor", server.monitor.watch())
-    server.tasks.start("history of other nodes", server.monitor.peer_history.watch(server.relay))
+    server.tasks.start("history of other nodes", server.relay.copy_histories())
     server.monitor.origins = loaded.origins
     server.metrics.add_source(memory.families)
     server.turns.on_shared = share_disk

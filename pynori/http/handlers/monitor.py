@@ -73,8 +73,8 @@ async def _add_kept_samples(relay: Relay, node: Report, seconds: int, silent: se
     keepers = [tag for tag in tags if tag not in silent and node["Tag"] in kept_by(tag, tags)]
     question = _question("kept-samples", id=node["Tag"], after=node.get("UptimeSeconds", 0), count=seconds)
     copies = [report.get("Samples", []) for report in await relay.ask_all(question, keepers)]
-    if longest := max(copies, key=len, default=[]):
-        node["KeptSamples"] = longest
+    if any(copies):
+        node["KeptSamples"] = max(copies, key=len)
 
 
 async def slow_queries(request: Request) -> Response:

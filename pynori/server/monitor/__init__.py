@@ -4,7 +4,8 @@ alerts     problems with a memory: since when, dismissed or resolved, across res
 lag        how far indexes, replication and ETL tasks are behind
 machine    memory, and the time of syncs
 history    the key figures of the last hour
-peer_history  copies of those of other nodes
+peer_history
+           copies of the key figures of other nodes
 queries    the slow-query log
 traffic    the live watch of requests
 service    the `Monitor`, which looks at all of these regularly

@@ -1,27 +1,22 @@
 """Copies of other nodes' key figures, so that the last hour of a node can be seen after it has died or restarted.
 
 A node copies the samples of the MONITOR_PEERS_KEPT nodes that follow it in the order of the tags, which bounds its
-memory and its requests in a cluster of any size. It asks for the report `history`, which version 0.2.0 has too.
+memory and its requests in a cluster of any size. The `Relay` fetches them with the report `history`, which
+version 0.2.0 has too.
 """
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import Any
 
 import msgspec
 
 from pynori import limits
-from pynori.errors import PynoriError
 from pynori.runtime.clock import Clock
 from pynori.server.monitor.history import Sample
-
-if TYPE_CHECKING:
-    from pynori.server.monitor.relay import Relay
 
 _HOUR_MS = limits.MONITOR_SAMPLES_KEPT * limits.MONITOR_LOOK_MS
 
@@ -53,30 +48,24 @@ class PeerHistory:
         until_ms = now_ms - age_seconds_min * 1_000
         return [sample for at_ms, sample in self._samples.get(tag, ()) if from_ms < at_ms <= until_ms]
 
-    async def watch(self, relay: Relay) -> None:
-        """Copy the new samples every MONITOR_PEER_COPY_MS, until cancelled. Whoever owns the process starts it."""
-        while True:
-            await asyncio.sleep(limits.MONITOR_PEER_COPY_MS / 1_000)
-            await self.copy(relay)
-
-    async def copy(self, relay: Relay) -> None:
-        tags = kept_by(relay.own_tag, relay.urls())
+    def keep_only(self, tags: Iterable[str]) -> None:
+        """Name the nodes whose samples are copied, and forget those of all others."""
         self._samples = {tag: self._samples.get(tag, deque(maxlen=limits.MONITOR_SAMPLES_KEPT)) for tag in tags}
-        await asyncio.gather(*(self._copy_from(relay, tag) for tag in tags))
 
-    async def _copy_from(self, relay: Relay, tag: str) -> None:
-        """Add the samples that a node has taken since the last copy. A node that gives none is left as it is."""
-        from pynori.server.monitor.reports import Question  # a single node does without the reports
-
+    def missing_seconds(self, tag: str) -> int:
+        """Return how far back a node's report must reach to continue the copy."""
         kept = self._samples[tag]
         missing_ms = self._clock.monotonic_ms() - kept[-1][0] if kept else _HOUR_MS
-        question = Question("history", count=int(missing_ms / 1_000) + 1, is_brief=True)
-        with contextlib.suppress(PynoriError, msgspec.ValidationError):
-            history = msgspec.convert(await relay.ask(tag, question), _History)
-            known_times = {sample.time for _, sample in kept}
-            now_ms = self._clock.monotonic_ms()
-            for sample in history.samples:
-                if sample.time not in known_times:
-                    # Both timestamps are of the other node's clock, which may differ from this one.
-                    age = datetime.fromisoformat(history.latest.time) - datetime.fromisoformat(sample.time)
-                    kept.append((now_ms - age.total_seconds() * 1_000, sample))
+        return int(missing_ms / 1_000) + 1
+
+    def add(self, tag: str, report: Mapping[str, Any]) -> None:
+        """Copy the new samples of a node's report. Raises: msgspec.ValidationError."""
+        history = msgspec.convert(report, _History)
+        kept = self._samples[tag]
+        known_times = {sample.time for _, sample in kept}
+        now_ms = self._clock.monotonic_ms()
+        for sample in history.samples:
+            if sample.time not in known_times:
+                # Both timestamps are of the other node's clock, which may differ from this one.
+                age = datetime.fromisoformat(history.latest.time) - datetime.fromisoformat(sample.time)
+                kept.append((now_ms - age.total_seconds() * 1_000, sample))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -14,6 +15,7 @@ from pynori.errors import InvalidArgument, NodesNotReachable, PynoriError
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.monitor.peer_history import kept_by
 from pynori.server.monitor.service import Monitor
 
 if TYPE_CHECKING:
@@ -27,10 +29,6 @@ class Relay:
         self._monitor = monitor
         self._state = monitor.state
         self._tasks = tasks
-
-    @property
-    def own_tag(self) -> str:
-        return self._state.node_tag
 
     def urls(self) -> dict[str, str]:
         """Of all nodes, by tag."""
@@ -71,6 +69,23 @@ class Relay:
                 return {"Tag": tag, "Url": url, "Error": error.message}
 
         return await asyncio.gather(*(one(*each) for each in self.urls().items() if tags is None or each[0] in tags))
+
+    async def copy_histories(self) -> None:
+        """Copy other nodes' new samples every MONITOR_PEER_COPY_MS, until cancelled. The process's owner starts it."""
+        while True:
+            await asyncio.sleep(limits.MONITOR_PEER_COPY_MS / 1_000)
+            tags = kept_by(self._state.node_tag, self.urls())
+            self._monitor.peer_history.keep_only(tags)
+            await asyncio.gather(*map(self._copy_history, tags))
+
+    async def _copy_history(self, tag: str) -> None:
+        """Copy the new samples of a node. If it gives none, its earlier ones stay."""
+        from pynori.server.monitor.reports import Question
+
+        copies = self._monitor.peer_history
+        question = Question("history", count=copies.missing_seconds(tag), is_brief=True)
+        with contextlib.suppress(PynoriError, msgspec.ValidationError):
+            copies.add(tag, await self.ask(tag, question))
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Another node asks. Raises: Forbidden when it is of another cluster, InvalidArgument."""
