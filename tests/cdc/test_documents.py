@@ -125,6 +125,8 @@ def test_rows_that_fail(target):
     target.sql("update t set data = '7' where id = 'b'; delete from t where id = 'A' or length(id) > 1")
     target.ask("DELETE", "~/docs?id=t/f")
     target.becomes(lambda: set(target.failures()), {"T/a", "T/f"})
+    listed = target.ask("GET", "~/etl/failures?configurationName=legacy")["Results"]
+    assert {failure["DocumentId"]: failure["Error"] for failure in listed} == target.failures()
     target.ask("POST", "~/admin/etl/retry?configurationName=legacy")
     target.holds("T/", {id: {"id": id, "data": n} for id, n in {"a": 2, "b": 7, "d": 4, "f": 6}.items()})
     target.sql("insert into t select n, 'no' from generate_series(1, 9) n; insert into t values ('z', '0')")
