@@ -274,6 +274,10 @@ class Backend(ABC):
     @abstractmethod
     def database_id(self) -> str: ...
 
+    def format_file(self, documents: Sequence[bytes], form: str) -> bytes:
+        """Write the JSON of documents as a file in the format json or csv, for the Studio of an embedded database."""
+        raise InvalidArgument("a server writes its exports itself")
+
     def server_url(self) -> str | None:
         """The address of a node that serves pages; None: the database has no server."""
         return None

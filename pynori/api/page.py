@@ -24,7 +24,6 @@ from pynori.api import page_queries
 from pynori.api.backend import Backend, Query
 from pynori.documents.shortening import shortened
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, RouteNotFound, with_our_errors
-from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.rql.outline import outline
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.rand import SystemRand
@@ -32,6 +31,7 @@ from pynori.runtime.scheduling import threads
 from pynori.runtime.studio_files import PAGE_FIELDS, START, page_files
 
 PAGE_SIZE_DEFAULT = 100
+PAGE_SIZE_MAX = 2**31 - 1
 QUERY_SIZE_BYTES_MAX = limits.MIB
 
 

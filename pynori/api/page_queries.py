@@ -11,11 +11,10 @@ from typing import Any, Final
 import msgspec
 
 from pynori.api.backend import Backend, Query
+from pynori.documents.frequencies import Frequencies
 from pynori.documents.shortening import shortened
 from pynori.errors import IndexDoesNotExist
 from pynori.limits import FREQUENT_VALUES_DOCUMENTS_MAX
-from pynori.queries.frequencies import Frequencies
-from pynori.queries.results.files import file_pieces, validate_format
 
 NEEDS_INDEX: Final = {"NeedsIndex": True}
 COUNTED_PAGE_SIZE: Final = 100_000  # results that are in memory while their values are counted
@@ -56,13 +55,13 @@ def values(backend: Backend, body: bytes) -> Any:
 def export_query(backend: Backend, body: bytes, form: str) -> bytes:
     """Return the results of the query in the body as a file."""
     results = _decode_response(_ask(backend, body)).results
-    return b"".join(file_pieces(lambda: map(bytes, results), validate_format(form)))
+    return backend.format_file([bytes(result) for result in results], form)
 
 
 def export_collection(backend: Backend, name: str | None, count: int, form: str) -> bytes:
     """Return the newest documents of a collection, or of the database, as a file."""
     documents = list(backend.scan(None, name, "", 0, count, True).of(lambda document: document.json))
-    return b"".join(file_pieces(lambda: documents, validate_format(form)))
+    return backend.format_file(documents, form)
 
 
 def _ask(backend: Backend, body: bytes, **changes: object) -> bytes:

@@ -171,6 +171,12 @@ class Held(Backend):
         return self.loaded_queries().answer(body)
 
     @with_our_errors
+    def format_file(self, documents: Sequence[bytes], form: str) -> bytes:
+        from pynori.queries.results.files import whole_file
+
+        return whole_file(documents, form)
+
+    @with_our_errors
     def collections(self) -> dict[str, int]:
         return sizes(self.store.collections())
 

@@ -354,6 +354,11 @@ class Joined(Backend):
     def new_ids(self, prefix: str, count: int) -> list[str]:
         return self._call(list[str], "new_ids", prefix, count)
 
+    def format_file(self, documents: Sequence[bytes], form: str) -> bytes:
+        from pynori.queries.results.files import whole_file
+
+        return whole_file(documents, form)
+
     def collections(self) -> dict[str, int]:
         return self._call(dict[str, int], "collections")
 

@@ -176,7 +176,12 @@ def test_menus_forms_and_search(page: Page, scenario: Scenario, db: str) -> None
             "At": "2024-03-05T10:00:00Z",
             "Lines": [{"Tag": "a"}, {"Tag": "a"}],
         },
-        {"Title": "Black tea", "Size": "1", "At": "2024-03-09T10:00:00Z", "Lines": [{"Tag": "a"}, {"Tag": "b"}]},
+        {
+            "Title": "Black tea: Größe 東京都 ann@example.com",
+            "Size": "1",
+            "At": "2024-03-09T10:00:00Z",
+            "Lines": [{"Tag": "a"}, {"Tag": "b"}],
+        },
         {"Title": "Coffee of the day", "Size": 2, "At": "2024-04-01T00:00:00Z", "Lines": []},
     ]
     put_notes(scenario, db, [(f"n{number}", fields) for number, fields in enumerate(notes)])
@@ -210,7 +215,8 @@ def test_menus_forms_and_search(page: Page, scenario: Scenario, db: str) -> None
     press(page, "Apply")
     expect(ids(page)).to_have_text(["n1"])
     press(page, "Clear all")
-    for text, found in [("TE bla", ["n1"]), ("wi-fi", ["n0"]), ("coffee of the day", ["n2"]), (MARKUP, [])]:
+    searches = [("TE bla", ["n1"]), ("wi-fi", ["n0"]), ("GRÖ 東京 ann@example.com", ["n1"])]
+    for text, found in [*searches, ("coffee of the day", ["n2"]), (MARKUP, [])]:
         page.get_by_label("Search the text").fill(text)
         press(page, "Find")
         expect(ids(page), text).to_have_text(found)

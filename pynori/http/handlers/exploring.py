@@ -50,7 +50,7 @@ async def page(request: Request) -> Answer:
 
 async def values(request: Request) -> Answer:
     """Count the values that the query in the body selects as `Value`. No index is created for it."""
-    from pynori.queries.frequencies import Frequencies
+    from pynori.documents.frequencies import Frequencies
 
     planned = await _plan(request, FREQUENT_VALUES_DOCUMENTS_MAX)
     if planned is None:

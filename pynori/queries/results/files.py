@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from pynori.errors import InvalidArgument
 from pynori.queries.results import tables
@@ -24,3 +24,7 @@ def file_pieces(read: Callable[[], Iterable[bytes]], form: str) -> Iterator[byte
     for position, json in enumerate(read()):
         yield b"," + json if position else json
     yield b"]}"
+
+
+def whole_file(documents: Sequence[bytes], form: str) -> bytes:
+    return b"".join(file_pieces(lambda: documents, validate_format(form)))

@@ -94,14 +94,22 @@ function during(field: string, period: string): string {
 /** Returns the words of a search that no index holds. They are left out of the query, unless there are no others. */
 export const ignoredWordsOf = (text: string) => wordsOf(text).filter((word) => STOP_WORDS.has(word.toLowerCase()));
 
+/**
+ * Writes a word for `search()`. The index splits a word such as wi-fi, or one in Chinese. A quoted term is split in the
+ * same way but takes no wildcard, so such a word is looked for in both forms.
+ */
+function termOf(word: string, ending: string): string {
+  if (/^[a-z\d]+$/i.test(word)) return word + ending;
+  return ending ? `${word}${ending} "${word}"` : `"${word}"`;
+}
+
 /** Requires each word of the text in one of the fields. With the `ending` "*", the beginning of a word is enough. */
 function search(fields: string[], text: string, ending: string): string {
   const significant = wordsOf(text).filter((word) => !STOP_WORDS.has(word.toLowerCase()));
   const words = significant.length ? significant : wordsOf(text);
   if (!words.length || !fields.length) return "false";
   const conditions = words.map((word) => {
-    // In double quotes, a word such as wi-fi is split as it is in the index.
-    const term = /^[\p{L}\p{N}]+$/u.test(word) ? `${word}${ending}` : `"${word}${ending}"`;
+    const term = termOf(word, ending);
     const alternatives = fields.map((field) => `search(${field}, ${literal(term)})`).join(" or ");
     return fields.length > 1 ? `(${alternatives})` : alternatives;
   });

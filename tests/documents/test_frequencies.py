@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from pynori.queries import frequencies
+from pynori.documents import frequencies
 
 
 def test_values_keep_their_types_and_digits() -> None:
