@@ -36,7 +36,7 @@ class PynoriError(Exception):
     """The base of all errors. `status` is the HTTP status; `wire_name`, a .NET type name, is the `Type` of the body."""
 
     status: ClassVar[int] = 500
-    wire_name: ClassVar[str] = RAVEN + "RavenException"
+    wire_name: str = RAVEN + "RavenException"
     code: ClassVar[str] = "error"
 
     @property
@@ -133,13 +133,6 @@ class QuerySyntaxError(InvalidQuery):
 
     wire_name = "Raven.Server.Documents.Queries.Parser.QueryParser+ParseException"
     code = "query_syntax"
-
-
-class IncludeInStream(InvalidQuery):
-    """A streamed query has an `include`. Clients do not know this name, and raise their base exception."""
-
-    wire_name = "System.NotSupportedException"
-    code = "include_in_stream"
 
 
 class FieldNotIndexed(InvalidQuery):

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pynori_core.plans import NotNative, result_etag
 
-from pynori.errors import IncludeInStream, IndexDoesNotExist, InvalidQuery
+from pynori.errors import IndexDoesNotExist, InvalidQuery
 from pynori.js.scripts import Scripts
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex, open_index
@@ -356,10 +356,12 @@ def parsed(request: QueryRequest) -> Query:
             "update is allowed only in a patch by query, so nothing was changed. Use PATCH /databases/{db}/queries."
         )
     if request.streams and any(isinstance(item, Path) or item.name in INCLUDED_APART for item in query.includes):
-        raise IncludeInStream(
+        refusal = InvalidQuery(
             "Includes are not supported by this type of query: a stream has only results. "
             "Use load and select, or run the query without streaming."
         )
+        refusal.wire_name = "System.NotSupportedException"  # as RavenDB has it; Pynori's clients go by the code
+        raise refusal
     return query
 
 
