@@ -7,6 +7,8 @@ import { Form, type FormProps } from "./Form";
 import { announce, announceFailure, perform } from "./performing";
 
 interface ActionProps<Value> extends FormProps<Value> {
+  /** Is empty only where the page itself shows the outcome. */
+  done: string;
   /** The title of the dialog, which names what is destroyed. An action with a title, fields or children asks first. */
   title?: string;
   /** The text of the dialog's button; the default is `label`. */
@@ -18,7 +20,7 @@ interface ActionProps<Value> extends FormProps<Value> {
 }
 
 export function Action<Value>(props: ActionProps<Value>) {
-  const { label, title, call, onDone, done = `${title?.replace(/\?$/, "") ?? label}: done.` } = props;
+  const { label, title, call, onDone, done } = props;
   const [isActive, setActive] = useState(false);
   const asks = Boolean(title || props.fields || props.children);
   if (props.needs && !may(props.needs)) return null;
@@ -48,7 +50,7 @@ export function Action<Value>(props: ActionProps<Value>) {
       </button>
       {isActive && asks && (
         <Dialog title={title ?? label} isWide={props.isWide} onClose={() => setActive(false)}>
-          <Form {...props} label={props.submit ?? label} done={done} onDone={finish} />
+          <Form {...props} label={props.submit ?? label} onDone={finish} />
         </Dialog>
       )}
     </>
