@@ -76,6 +76,7 @@ nav:
       - disasters.md
       - tls.md
       - security.md
+      - tokens.md
       - encryption.md
       - tenants.md
       - drill.md

@@ -201,6 +201,26 @@ class Forbidden(PynoriError):
     code = "forbidden"
 
 
+class Unauthenticated(Forbidden):
+    """The request has no token, or one that is unknown, revoked or expired."""
+
+    status = 401
+    code = "unauthenticated"
+
+    def headers(self) -> dict[str, str]:
+        return {"WWW-Authenticate": "Bearer"}
+
+
+class TooManyFailures(Unauthenticated):
+    """The token is not valid, and its client has sent too many such tokens."""
+
+    status = 429
+    code = "too_many_failures"
+
+    def headers(self) -> dict[str, str]:
+        return {"Retry-After": "60"}
+
+
 class RequestTimeout(PynoriError, TimeoutError):
     """An event did not happen within the time limit, and nothing was changed.
 

@@ -213,6 +213,7 @@ def test_each_spelling_on_the_page_works(option: Option) -> None:
     default = str(option.default)
     text = default if option.default is not None else "7" if "integer" in option.kind.allowed else "127.0.0.1:7"
     text = "AB" * 20 if "thumbprints" in option.kind.allowed else text
+    text = {"proxy_addresses": "10.0.0.0/24", "proxy_node_urls": "A=https://a.example.org"}.get(option.field, text)
     value = option.kind.parse(text)
     for spelling in option.spellings:
         assert f"`--{spelling}`" in page() and f"`{variable_of(spelling)}`" in page()
@@ -221,7 +222,8 @@ def test_each_spelling_on_the_page_works(option: Option) -> None:
             ([], {variable_of(spelling): text}),
             ([], {"PYNORI_SETTINGS": json.dumps({spelling: text})}),
         ):
-            if option.field.startswith(("certificate_", "admin_thumbprints")):
+            if option.field.startswith(("certificate_", "admin_thumbprints", "proxy_")):
+                arguments += ["--proxy-addresses=::1"] * (option.field in ("proxy_url", "proxy_node_urls"))
                 arguments += ["--url=https://127.0.0.1:7", *(["--cert=x"] * (option.field != "certificate_path"))]
             loaded = load(arguments, env, search=False)
             assert getattr(loaded.settings, option.field) == value

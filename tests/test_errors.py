@@ -21,7 +21,7 @@ def test_every_error_has_its_own_code() -> None:
         found[kind.code] = kind.__name__
         assert kind.wire_name.startswith(("Raven.Client.Exceptions.", "Raven.Server.", "System.", "Pynori."))
         assert kind.__doc__
-        assert kind.status in (400, 403, 408, 409, 410, 412, 413, 415, 500, 503, 507)
+        assert kind.status in (400, 401, 403, 408, 409, 410, 412, 413, 415, 429, 500, 503, 507)
 
 
 @pytest.mark.parametrize("kind", subclasses(engine.EngineError), ids=lambda kind: kind.__name__)

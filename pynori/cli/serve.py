@@ -130,6 +130,10 @@ async def _serve(loaded: Loaded) -> None:
             listener = await _listen(server, address, may_move)
         listeners = contextlib.ExitStack()
         try:
+            if settings.proxy_url is not None:
+                proxy_address = Address.parse(settings.proxy_url)
+                with _named("Security.Proxy.Url", proxy_address, "--proxy-url"):
+                    log.info("serve", f"proxies connect to {await listener.listen_for_proxies(proxy_address)}")
             tcp_url = await _listen_for_workers(listener, settings.tcp_url, listeners)
             server.announce(str(listener.address), tcp_url)
             rpc = await _listen_for_rpc(listener, listeners)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
@@ -36,6 +37,9 @@ class Settings:
     shutdown_grace_seconds: int = limits.SHUTDOWN_GRACE_MS // 1_000
     unsecured_access: str = "Local"
     admin_thumbprints: tuple[str, ...] | None = None
+    proxy_addresses: tuple[str, ...] | None = None
+    proxy_url: str | None = None
+    proxy_node_urls: tuple[str, ...] | None = None
     audit_directory: Path | None = None
     audit_kept_hours: int = 365 * 24
     allow_unsafe_filesystem: str | None = None
@@ -180,7 +184,7 @@ def _address(scheme: str, port: int) -> Kind:
     return Kind(f"{secure}{scheme}://HOST:PORT or HOST:PORT", parse)
 
 
-def _probe_address(text: str) -> str:
+def _plain_address(text: str) -> str:
     address = Address.parse(with_scheme(text), exact=True)
     require_plain(address)
     return str(address)
@@ -210,8 +214,31 @@ def thumbprint(text: str, sizes: tuple[int, ...] = (40, 64)) -> str:
 
 
 def _thumbprints(text: str) -> tuple[str, ...]:
-    parts = (each.strip("[]'\" ") for each in text.replace(",", ";").split(";"))  # a file may have a list
-    return tuple(map(thumbprint, filter(None, parts)))
+    return tuple(map(thumbprint, _list_items(text)))
+
+
+def _list_items(text: str) -> list[str]:
+    items = (item.strip("[]'\" ") for item in text.replace(",", ";").split(";"))  # a file may have a list
+    return list(filter(None, items))
+
+
+def _networks(text: str) -> tuple[str, ...]:
+    networks = [ip_network(item) for item in _list_items(text)]
+    if any(network.prefixlen == 0 for network in networks):
+        raise ValueError(text)  # every client could name any address as its own
+    return tuple(map(str, networks))
+
+
+def _node_urls(text: str) -> tuple[str, ...]:
+    """Parse pairs of a node and an https address, and return each as NODE=URL."""
+    pairs = []
+    for item in _list_items(text):
+        node, _, url = (part.strip() for part in item.partition("="))
+        address = Address.parse(with_scheme(url, "https"), exact=True)
+        if not node or not address.is_secure:
+            raise ValueError(text)
+        pairs.append(f"{node}={address}")
+    return tuple(pairs)
 
 
 def _seeds(text: str) -> tuple[str, ...]:
@@ -392,6 +419,29 @@ OPTIONS: tuple[Option, ...] = (
         Kind("SHA-1 or SHA-256 thumbprints, separated by semicolons", _thumbprints),
         ("admin-certificates",),
         "Client certificates that are cluster admins on this node without a registration.",
+    ),
+    Option(
+        "Security.Proxy.Addresses",
+        "proxy_addresses",
+        Kind("IP addresses or networks such as 10.0.0.0/24 (not /0), separated by semicolons", _networks),
+        ("proxy-addresses",),
+        "The proxies that end TLS for clients with tokens. Only they may use `Security.Proxy.Url`, and only their "
+        "`X-Forwarded-For` is believed.",
+    ),
+    Option(
+        "Security.Proxy.Url",
+        "proxy_url",
+        Kind("HOST:PORT, without TLS", _plain_address),
+        ("proxy-url",),
+        "A second address, at which those proxies send requests as plain HTTP. Each request needs a token.",
+    ),
+    Option(
+        "Security.Proxy.NodeUrls",
+        "proxy_node_urls",
+        Kind("NODE=https://HOST:PORT, separated by semicolons", _node_urls),
+        ("proxy-node-urls",),
+        "The address of each node at the proxy, by its tag or NodeId. Clients behind the proxy are told these. For a "
+        "node that is not listed, they are told the address that they have used.",
     ),
     Option(
         "Security.AuditLog.FolderPath",
@@ -762,7 +812,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Health.Url",
         "health_url",
-        Kind("HOST:PORT, without TLS", _probe_address),
+        Kind("HOST:PORT, without TLS", _plain_address),
         ("health-url",),
         "A second address, which serves /health/quick, /livez and /readyz without authentication. It is for load "
         "balancers that have no certificate.",

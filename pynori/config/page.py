@@ -205,6 +205,10 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("CERTIFICATE_SIZE_BYTES_MAX", "one certificate", "Give it fewer names."),
         Limit("CERTIFICATE_NAME_SIZE_MAX", "characters of its name", "Shorten the name."),
     ),
+    "Tokens": (
+        Limit("TOKENS_MAX", "tokens of one cluster", "Revoke those that have expired."),
+        Limit("TOKEN_FAILURES_MAX", "invalid tokens from one address in a minute", "Give the client a valid token."),
+    ),
     "Clusters": (
         Limit("CLUSTER_NODES_MAX", "nodes of one cluster", "Start another cluster, and replicate to it."),
         Limit("BACKUP_TASKS_MAX", "backup tasks of a database, or server-wide ones", "Delete a task."),

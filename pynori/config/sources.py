@@ -188,6 +188,8 @@ def _check(settings: Settings, origins: Mapping[str, str]) -> None:
                 f"{name}: '{url}' (from {origin}) would serve other machines without TLS. Use a loopback "
                 "address, or set Security.Certificate.Path or Security.UnsecuredAccessAllowed=PrivateNetwork."
             )
+    if (settings.proxy_url or settings.proxy_node_urls) and not settings.proxy_addresses:
+        raise BadSetting("Security.Proxy.Url and Security.Proxy.NodeUrls need Security.Proxy.Addresses")
     if settings.seed_nodes and is_wildcard(Address.parse(settings.public_url or settings.server_url).host):
         raise BadSetting(
             f"Cluster.SeedNodes (from {origins['seed_nodes']}) needs PublicServerUrl, because other nodes cannot reach "
@@ -219,7 +221,7 @@ def _check_tls(settings: Settings, origins: Mapping[str, str]) -> None:
     """Addresses and certificate must agree. Raises: BadSetting."""
     for option in OPTIONS:
         value, origin = getattr(settings, option.field), origins[option.field]
-        needs_tls = option.field.startswith("certificate_") or option.field == "admin_thumbprints"
+        needs_tls = option.field.startswith(("certificate_", "proxy_")) or option.field == "admin_thumbprints"
         if needs_tls and value and value != option.default and not settings.secured:
             raise BadSetting(f"{option.name} (from {origin}) needs Security.Certificate.Path")
         if option.kind is SERVER_ADDRESS and value and Address.parse(value).is_secure != settings.secured:

@@ -64,6 +64,7 @@ its last part. The header `Pynori-Error` has the `code` of its class in `pynori.
 | status | last part of `Type` | meaning |
 | --- | --- | --- |
 | 400 | `RouteNotFoundException` | the path does not exist, or its feature is not supported |
+| 401, 429 | `AuthorizationException` | the [token](tokens.md) is missing or not valid; 429 after too many such tokens |
 | 403 | `AuthorizationException` | the caller lacks the permission |
 | 404 | | the document or value does not exist |
 | 409 | `ConcurrencyException` | a different version of the document is stored |

@@ -66,7 +66,9 @@ from pynori.http.handlers import (
     subscriptions,
     supervision,
     tasks,
+    tokens,
     topology,
+    workers,
 )
 from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX, RPC_MESSAGE_SIZE_BYTES_MAX
 
@@ -165,6 +167,9 @@ _ROWS: tuple[Route, ...] = (
     Route("DELETE", "/admin/sorters", code_definitions.delete_sorter, OPERATOR),
     whole("PUT", "/admin/sorters", code_definitions.put_sorters, OPERATOR),
     Route("GET", "/admin/test/delay", diagnostics.delay, OPERATOR),
+    Route("DELETE", "/admin/tokens", tokens.revoke, OPERATOR),
+    Route("GET", "/admin/tokens", tokens.list_all, OPERATOR),
+    Route("POST", "/admin/tokens", tokens.create, OPERATOR, Body.WHOLE, CERTIFICATE_FILE_SIZE_BYTES_MAX),
     Route("GET", "/alerts", monitor.alerts, READ),
     Route("GET", "/analyzers", code_definitions.get_analyzers, READ),
     Route("GET", "/build/version", topology.build_version, NONE),
@@ -363,6 +368,7 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/subscriptions/state", subscriptions.state, READ),
     whole("POST", "/databases/{db}/subscriptions/try", subscriptions.preview, READ),
     audited(whole("POST", "/databases/{db}/subscriptions/update", subscriptions.update, WRITE)),
+    Route("GET", "/databases/{db}/subscriptions/worker", workers.connect, READ),
     Route("GET", "/databases/{db}/task", tasks.get, READ),
     Route("GET", "/databases/{db}/tasks", tasks.list_all, READ, loads=False),
     Route("GET", "/databases/{db}/timeseries", series.get, READ, operation="timeseries"),
@@ -390,6 +396,8 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/rachis/waitfor", diagnostics.wait_for_raft_index, READ),
     Route("GET", "/readyz", monitoring.ready, NONE),
     Route("GET", "/secrets/generate", keys.generate, READ),
+    Route("DELETE", "/session", tokens.sign_out, NONE),
+    audited(Route("POST", "/session", tokens.sign_in, READ)),
     Route("GET", "/setup/alive", diagnostics.alive, NONE),
     Route("GET", "/sorters", code_definitions.get_sorters, READ),
     Route("GET", "/studio", studio.start, NONE),

@@ -59,6 +59,7 @@ class RpcError(Exception):
 _STATUSES = {
     errors.BadRequest.code: Status.INVALID_ARGUMENT,
     errors.Forbidden.code: Status.PERMISSION_DENIED,
+    errors.Unauthenticated.code: Status.UNAUTHENTICATED,
     errors.RequestTimeout.code: Status.DEADLINE_EXCEEDED,
     errors.Conflict.code: Status.FAILED_PRECONDITION,
     errors.Unavailable.code: Status.UNAVAILABLE,

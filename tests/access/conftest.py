@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import http.client
+import itertools
 import json
 import threading
 from collections.abc import Coroutine, Iterator
@@ -17,16 +18,20 @@ from websockets.sync.client import ClientConnection, connect
 
 from pynori import limits
 from pynori.security.credentials import Credential
+from pynori.security.tokens import token_id
 from tests.secured import Certificates, secured_server
 
 WAIT_S = 60
 CERTIFICATES = "/admin/certificates"
+TOKENS = "/admin/tokens"
 
 
 class Client:
     """One connection, which opens again after the server has closed it with an answer."""
 
-    def __init__(self, node: Node, credential: Credential | None, port: int = 0) -> None:
+    def __init__(self, node: Node, credential: Credential | None, port: int = 0, token: str = "") -> None:
+        self.token = token
+        self._fields = {"Authorization": f"Bearer {token}"} if token else {}
         self.credential = credential
         self.thumbprint = credential.certificate.thumbprint if credential else ""
         self._context = node.certificates.context(credential)
@@ -37,7 +42,8 @@ class Client:
 
     def send(self, method: str, target: str, body: Any = None, **fields: str) -> http.client.HTTPResponse:
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        self.connection.request(method, target, data, {name.replace("_", "-"): each for name, each in fields.items()})
+        given = {name.replace("_", "-"): each for name, each in fields.items()}
+        self.connection.request(method, target, data, self._fields | given)
         return self.connection.getresponse()
 
     def call(self, method: str, target: str, body: Any = None, status: int = 200, **fields: str) -> Any:
@@ -53,6 +59,7 @@ class Client:
     @contextmanager
     def watch(self, database: str, subject: str, **options: Any) -> Iterator[ClientConnection]:
         url = f"wss://127.0.0.1:{self.connection.port}/databases/{database}/changes"
+        options = {"additional_headers": self._fields, **options}
         with connect(url, ssl=self._context, proxy=None, open_timeout=WAIT_S, **options) as socket:
             received_by(socket, subject)
             yield socket
@@ -81,6 +88,7 @@ class Node:
         stack.callback(lambda: self.run(self.inner_stack.aclose()))
         secured = self.run(self.inner_stack.enter_async_context(secured_server(certificates, **settings)))
         self.server, self.listener, self.url = secured.server, secured.listener, secured.url
+        self._numbers = itertools.count(1)
         self.root = Client(self, self.server.tls.credential)
 
     def run(self, work: Coroutine[Any, Any, Any]) -> Any:
@@ -96,6 +104,15 @@ class Node:
         credential = credential or self.certificates.client("user")
         self.root.call("PUT", CERTIFICATES, definition(credential, clearance, **permissions), 201)
         return Client(self, credential)
+
+    def bearer(self, clearance: str = "ValidUser", not_after: str | None = None, **permissions: str) -> Client:
+        """A client with a new token, and without a certificate."""
+        rights = {"Name": f"token {next(self._numbers)}", "SecurityClearance": clearance, "Permissions": permissions}
+        created = self.root.call("POST", TOKENS, {**rights, "NotAfter": not_after}, 201)
+        return Client(self, None, token=created["Token"])
+
+    def revoke(self, client: Client) -> None:
+        assert self.root.call("DELETE", f"{TOKENS}?id={token_id(client.token)}") == {"UnconfirmedNodes": []}
 
     def edit(self, client: Client, clearance: str = "ValidUser", **permissions: str) -> None:
         self.root.call("POST", f"{CERTIFICATES}/edit", definition(client.credential, clearance, **permissions), 201)

@@ -1,4 +1,4 @@
-"""The whole table of routes, walked over TLS with every kind of certificate."""
+"""The whole table of routes, walked over TLS with every kind of certificate and of token."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ from itertools import cycle
 
 import pytest
 
+from pynori import limits
 from pynori.http.connection.deadlines import ListenerLimits
 from pynori.http.connection.listener import Listener
 from pynori.http.core.request import Body
 from pynori.http.core.router import Router
 from pynori.runtime.net.address import Address
-from tests.access.conftest import Client, Node
+from tests.access.conftest import Client, Node, started
 from tests.http.test_access import TABLE
 
 READER = {"none", "read"}
@@ -26,14 +27,14 @@ UNUSUAL = {
     "none": (
         "GET /, GET /build/version, GET /health/quick, GET /healthz, GET /livez, GET /readyz, "
         "GET /setup/alive, GET /studio, "
-        "GET /studio/{file}"
+        "GET /studio/{file}, DELETE /session"
     ),
     "read": (
         "POST ~/attachments, POST ~/attachments/bulk, POST ~/docs, POST ~/docs/versions, POST ~/indexes/has-changed, "
         "POST ~/multi_get, POST ~/queries, POST ~/smuggler/export, POST ~/streams/queries, "
         "POST ~/subscriptions/try, POST ~/queries/check, "
         "POST ~/queries/page, POST ~/queries/values, "
-        "PUT /kv/{key}, DELETE /kv/{key}, POST /admin/alerts/dismiss, "
+        "PUT /kv/{key}, DELETE /kv/{key}, POST /admin/alerts/dismiss, POST /session, "
         "POST /admin/backup-task/delay, POST /admin/replication/conflicts/solver"  # their handlers ask for more
     ),
     "write": "GET ~/hilo/next",
@@ -65,7 +66,11 @@ def test_an_unusual_permission_is_stated_twice() -> None:
 
 @pytest.fixture(scope="module")
 def port(node: Node) -> int:
-    """A second address of the node, whose handlers change nothing. Without bodies, a refusal keeps its connection."""
+    return listen_harmlessly(node)
+
+
+def listen_harmlessly(node: Node) -> int:
+    """Open a second address whose handlers change nothing. Without bodies, a refusal keeps its connection."""
 
     async def start() -> int:
         listener = Listener(node.server, Router([replace(each, body=Body.NONE) for each in TABLE]), ListenerLimits())
@@ -76,22 +81,26 @@ def port(node: Node) -> int:
     return node.run(start())
 
 
-@pytest.mark.parametrize(
-    ("clearance", "permissions", "of_server", "of_own", "of_other"),
-    [
-        ("ValidUser", {}, READER, set(), set()),
-        ("ValidUser", {"own": "Read"}, READER, READER, set()),
-        ("ValidUser", {"Own": "ReadWrite"}, READER, WRITER, set()),
-        ("ValidUser", {"own": "Admin"}, READER, ADMIN, set()),
-        ("ValidUser", {"own": "Read", "other": "Admin"}, READER, READER, ADMIN),
-        ("Operator", {"own": "Read"}, OPERATOR, OPERATOR, OPERATOR),
-        ("ClusterAdmin", {}, EVERYTHING, EVERYTHING, EVERYTHING),
-        ("ClusterNode", {}, EVERYTHING, EVERYTHING, EVERYTHING),
-    ],
-)
-def test_every_clearance(node: Node, port: int, clearance, permissions, of_server, of_own, of_other) -> None:
+RIGHTS = [
+    ("ValidUser", {}, READER, set(), set()),
+    ("ValidUser", {"own": "Read"}, READER, READER, set()),
+    ("ValidUser", {"Own": "ReadWrite"}, READER, WRITER, set()),
+    ("ValidUser", {"own": "Admin"}, READER, ADMIN, set()),
+    ("ValidUser", {"own": "Read", "other": "Admin"}, READER, READER, ADMIN),
+    ("Operator", {"own": "Read"}, OPERATOR, OPERATOR, OPERATOR),
+    ("ClusterAdmin", {}, EVERYTHING, EVERYTHING, EVERYTHING),
+    ("ClusterNode", {}, EVERYTHING, EVERYTHING, EVERYTHING),
+]
+CASES = [("certificate", *row) for row in RIGHTS] + [("token", *row) for row in RIGHTS if row[0] != "ClusterNode"]
+
+
+@pytest.mark.parametrize(("proof", "clearance", "permissions", "of_server", "of_own", "of_other"), CASES)
+def test_every_clearance(node: Node, port: int, proof, clearance, permissions, of_server, of_own, of_other) -> None:
     """Each route serves exactly those who hold what its row states."""
-    client = Client(node, node.user(clearance, **permissions).credential, port)
+    if proof == "token":
+        client = Client(node, None, port, node.bearer(clearance, **permissions).token)
+    else:
+        client = Client(node, node.user(clearance, **permissions).credential, port)
     of_missing = set() if clearance == "ValidUser" else of_server
     for route in TABLE:
         places = {"OWN": of_own, "other": of_other, "System": of_missing} if "{db}" in route.path else {"": of_server}
@@ -100,11 +109,25 @@ def test_every_clearance(node: Node, port: int, clearance, permissions, of_serve
             client.call(route.method, route.path.replace("{db}", name), status=status)
 
 
-def test_strangers(node: Node, port: int) -> None:
-    """No route serves a client whose certificate is missing, unknown or expired."""
-    expired = node.certificates.client(
-        "old", key=node.user("ClusterAdmin").credential.key, not_after=datetime(2020, 1, 1, tzinfo=UTC)
-    )
-    strangers = [Client(node, each, port) for each in (None, node.certificates.client("unknown"), expired)]
-    for route, client in zip(TABLE, cycle(strangers)):  # in turns, since each request costs a handshake
-        client.call(route.method, route.path.replace("{db}", "own"), status=403)
+def test_strangers(certificates) -> None:
+    """Until a token is created, no route serves a client whose certificate is missing, unknown or expired."""
+    with started(certificates) as node:
+        port = listen_harmlessly(node)
+        expired = node.certificates.client(
+            "old", key=node.user("ClusterAdmin").credential.key, not_after=datetime(2020, 1, 1, tzinfo=UTC)
+        )
+        strangers = [Client(node, each, port) for each in (None, node.certificates.client("unknown"), expired)]
+        for route, client in zip(TABLE, cycle(strangers)):  # in turns, since each request costs a handshake
+            client.call(route.method, route.path.replace("{db}", "own"), status=403)
+
+
+def test_bearers_of_bad_tokens(node: Node, port: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Only the Studio's files and the sign-out serve a client whose token is missing, wrong or revoked."""
+    monkeypatch.setattr(limits, "TOKEN_FAILURES_MAX", len(TABLE))
+    valid, revoked = node.bearer("ClusterAdmin"), node.bearer("ClusterAdmin")
+    node.revoke(revoked)
+    clients = [Client(node, None, port, token) for token in ("", valid.token[:-64] + "0" * 64, revoked.token)]
+    public = {"GET /", "GET /studio", "GET /studio/{file}", "DELETE /session"}
+    for route, client in zip(TABLE, cycle(clients)):
+        status = 200 if f"{route.method} {route.path}" in public else 401
+        client.call(route.method, route.path.replace("{db}", "own"), status=status)

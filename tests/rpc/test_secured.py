@@ -9,7 +9,7 @@ import pytest
 
 import pynori.kv
 from pynori import errors
-from pynori.rpc import health
+from pynori.rpc import health, methods
 from pynori.runtime.net.tls import NODE_PROTOCOL
 from tests import secured
 from tests.access.conftest import audit_lines, definition
@@ -58,6 +58,7 @@ def outcome(call, request) -> str:
     return "OK"
 
 
+REFUSALS = ("PERMISSION_DENIED", "UNAUTHENTICATED")
 # The statuses of calls that have the permission, but name something that does not exist.
 ALLOWED = {
     **dict.fromkeys(("SnapshotShard", "RestoreShard", "TransferShard"), "NOT_FOUND"),
@@ -200,3 +201,41 @@ def test_only_the_grpc_address_chooses_http_2(server: Secured, offered: list[str
             assert connection.selected_alpn_protocol() == expected
             connection.sendall(b"GET /cluster/channel HTTP/1.1\r\nHost: a\r\n\r\n")
             assert connection.recv(12) == b"HTTP/1.1 426"
+
+
+def test_each_call_has_its_own_token(tmp_path, certificates: secured.Certificates) -> None:
+    """Calls of one connection have the permissions of their tokens, and a revocation ends only its own watch."""
+    with Secured(tmp_path, certificates).start() as server:
+        root = certificates.context(certificates.server)
+
+        def create(name: str, **permissions: str) -> dict:
+            body = {"Name": name, "SecurityClearance": "ValidUser", "Permissions": permissions}
+            return json.loads(secured.call(server.url, root, "POST", "/admin/tokens", body)[1])
+
+        writer, reader = create("writer", **{"@kv": "ReadWrite"}), create("reader", **{"@kv/jobs": "Read"})
+        options = {"timeout": WAIT_SECONDS, "authority": certificates.authority_path}
+        with pytest.raises(errors.Unauthenticated):
+            pynori.kv.connect(server.address, token="wrong", **options)
+        with pynori.kv.connect(server.address, token=writer["Token"], **options) as kv, server.channel(None) as channel:
+            kv.put("a", "1")
+
+            def call(kind: str, method, request, token: dict | None):
+                metadata = [("authorization", f"Bearer {token['Token']}")] if token else []
+                stub = getattr(channel, kind)(method.path.decode(), type(request).SerializeToString)
+                return stub(request, metadata=metadata, timeout=WAIT_SECONDS)
+
+            def status(method, request, token: dict | None) -> str:
+                return outcome(lambda request: call("unary_unary", method, request, token), request)
+
+            m, callers = generated.messages(), (writer, reader, None)
+            get, read = m.GetRequest(key=b"a"), m.ReadRequest(namespace="jobs", keys=[b"a"])
+            assert [status(methods.GET, get, token) for token in callers] == ["OK", *REFUSALS]
+            assert [status(methods.READ, read, token) for token in (reader, writer, None)] == ["OK", *REFUSALS]
+            lost = call("unary_stream", methods.WATCH_CLUSTER, m.ClusterView(), reader)
+            kept = call("unary_stream", methods.WATCH, m.WatchRequest(key=b"a"), writer)
+            next(lost)
+            next(kept)
+            assert server.http(certificates.server, "DELETE", f"/admin/tokens?id={reader['TokenId']}") == 200
+            assert lost.code() == grpc.StatusCode.UNAUTHENTICATED
+            kv.put("a", "changed")
+            assert any(b"changed" in response for response in kept)

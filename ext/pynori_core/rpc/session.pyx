@@ -63,7 +63,7 @@ cdef class Call:
     cdef readonly bint is_grpc           # by its content type
     cdef readonly double timeout         # in seconds; -1: none; -2: malformed
     cdef readonly int status             # grpc-status; -1: none yet
-    cdef readonly dict fields            # other fields of gRPC or Pynori, and a :status that is not 200; None: none
+    cdef readonly dict fields            # of gRPC, Pynori or authentication, and a :status other than 200; None: none
     cdef readonly list messages          # complete ones, until `pop`
     cdef readonly Py_ssize_t expected    # size of the message that is incomplete; -1: there is none
     cdef readonly bint is_malformed      # the prefix of a message is invalid
@@ -448,6 +448,7 @@ cdef int on_header(
     elif (
         equals(name, name_size, b"grpc-encoding", 13) or equals(name, name_size, b"grpc-message", 12)
         or begins(name, name_size, b"pynori-", 7)
+        or equals(name, name_size, b"authorization", 13) or equals(name, name_size, b"x-forwarded-for", 15)
         or (equals(name, name_size, b":status", 7) and not equals(value, size, b"200", 3))
     ):
         if call.fields is None:

@@ -26,7 +26,7 @@ def put(view: View, fields: Fields, index: int) -> None:
     earlier = view.get("cluster", key)
     if earlier is None and len(view.keys("cluster", PREFIX)) >= limits.CERTIFICATES_MAX:
         raise LimitExceeded(f"a cluster can have at most {limits.CERTIFICATES_MAX} certificates (CERTIFICATES_MAX)")
-    _check_clearance(fields, earlier or registration, registration)
+    check_clearance(fields, earlier or registration, registration)
     view.put("cluster", key, _with_renewals(registration, _thumbprints(earlier) if earlier else []))
 
 
@@ -44,7 +44,7 @@ def edit(view: View, fields: Fields, index: int) -> None:
         raise InvalidArgument(f"the cluster has no certificate with the thumbprint '{fields['thumbprint']}'")
     earlier = view.get("cluster", key)
     edited = {**earlier, "rights": dict(fields["rights"])}
-    _check_clearance(fields, earlier, edited)
+    check_clearance(fields, earlier, edited)
     view.put("cluster", key, edited)
 
 
@@ -52,13 +52,13 @@ def delete(view: View, fields: Fields, index: int) -> None:
     """fields: thumbprint, by_cluster_admin. A certificate that is not there is no error."""
     key = _key_of(view, fields["thumbprint"])
     if key is not None:
-        _check_clearance(fields, view.get("cluster", key))
+        check_clearance(fields, view.get("cluster", key))
         view.delete("cluster", key)
 
 
-def forget_database(view: View, database: str) -> None:
-    """Take a database out of all permissions, which would else reach the next database of its name."""
-    for key in view.keys("cluster", PREFIX):
+def forget_database(view: View, database: str, prefix: str) -> None:
+    """Take a database out of the permissions under a key prefix, which would else reach the next one of its name."""
+    for key in view.keys("cluster", prefix):
         known = view.get("cluster", key)
         rights = known["rights"]
         kept = {name: access for name, access in rights["permissions"].items() if name.lower() != database.lower()}
@@ -80,7 +80,8 @@ def _key_of(view: View, thumbprint: str) -> str | None:
     return min((key for key in keys if thumbprint in _thumbprints(view.get("cluster", key))), default=None)
 
 
-def _check_clearance(fields: Fields, *registrations: Mapping[str, Any]) -> None:
+def check_clearance(fields: Fields, *registrations: Mapping[str, Any]) -> None:
+    """Raise Forbidden if a command concerns a cluster admin's certificate or token, and does not come from one."""
     for each in registrations:
         clearance = each["rights"]["clearance"]
         if clearance in CLUSTER_CLEARANCES and not fields["by_cluster_admin"]:

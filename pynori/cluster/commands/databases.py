@@ -17,6 +17,7 @@ from pynori.cluster.commands import (
     instance_files,
     subscriptions,
     task_statuses,
+    tokens,
     transactions,
 )
 from pynori.cluster.commands.compare_exchange import forget_expiry
@@ -177,7 +178,8 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
 def _forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:
     key = record["DatabaseName"].lower()
     if not keeps_permissions:
-        certificates.forget_database(view, key)
+        certificates.forget_database(view, key, certificates.PREFIX)
+        certificates.forget_database(view, key, tokens.PREFIX)
     view.delete("records", key)
     view.delete("creating", key)
     view.delete(task_statuses.STATUSES, key)

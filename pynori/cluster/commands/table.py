@@ -28,6 +28,7 @@ from pynori.cluster.commands import (
     subscriptions,
     supervisor,
     task_statuses,
+    tokens,
     transactions,
 )
 from pynori.cluster.commands.view import Fields, View
@@ -145,5 +146,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("supervisor.change", 1, supervisor.change),
         Command("supervisor.suspend", 1, supervisor.suspend),
         Command("task.status", 1, task_statuses.put),
+        Command("token.create", 1, tokens.create),
+        Command("token.revoke", 1, tokens.revoke),
     )
 }

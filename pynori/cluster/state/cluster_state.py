@@ -42,6 +42,7 @@ from pynori.cluster.state.questions import ask_while_connected
 from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.cluster.state.shapes import Shapes
+from pynori.cluster.state.tokens import Tokens
 from pynori.cluster.state.transactions import ClusterWideTransactions
 from pynori.errors import OperationFailed, OutcomeNotKnown
 from pynori.runtime import log
@@ -108,6 +109,7 @@ class ClusterState(Replica):
         self.definitions = Definitions(self)
         self.client_configuration = ClientConfiguration(self, self.records)
         self.certificates = Certificates(self)
+        self.tokens = Tokens(self)
         self.identities = Identities(self)
         self.compare_exchange = CompareExchange(self, clock)
         self.transactions = ClusterWideTransactions(self, clock)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import platform
+from collections.abc import Mapping
 from typing import Any
 
 from pynori.cluster.membership.gossip import Gossip
@@ -21,21 +22,24 @@ class Shapes:
         self._gossip = gossip
         self._clock = clock
 
-    def database_topology(self, name: str, url: str) -> dict[str, Any]:
-        """What `/topology` answers for a database; url: this node's address as the client knows it."""
-        found = records.topology_nodes(self._replica.record(name), self._replica.node_urls(url))
+    def database_topology(self, name: str, url: str, urls: Mapping[str, str] | None = None) -> dict[str, Any]:
+        """What `/topology` answers for a database.
+
+        `url` is this node's address as the client knows it. `urls` replaces the addresses of all nodes, by tag.
+        """
+        found = records.topology_nodes(self._replica.record(name), urls or self._replica.node_urls(url))
         return {**found, "Etag": self.database_topology_etag(name)}
 
     def database_topology_etag(self, name: str) -> int:
         """The number to compare with a request's Topology-Etag: it grows also when a node gets another address."""
         return max(int(self._replica.record(name)["Topology"]["Stamp"]["Index"]), int(self._replica.topology["etag"]))
 
-    def cluster_topology(self, url: str) -> dict[str, Any]:
-        """What `/cluster/topology` answers."""
+    def cluster_topology(self, url: str, urls: Mapping[str, str] | None = None) -> dict[str, Any]:
+        """What `/cluster/topology` answers. The arguments are those of `database_topology`."""
         replica = self._replica
         # Clients take the nodes from here, also of a server that is no cluster yet.
         known = topology.first(FIRST_TAG, replica.driver.node_id, url) if replica.is_passive else replica.topology
-        mine = {replica.node_tag: url}
+        mine = urls or {replica.node_tag: url}
 
         def having(*roles: str) -> dict[str, str]:
             found = topology.urls(known, *roles)

@@ -3,6 +3,8 @@
 A connection begins as an `Arrival`. Only one with a known certificate becomes a `Connection`. Any other gets one fixed
 answer, and nothing that it sends is parsed. The door looks at all open connections again when the certificates change,
 and every second for those that expire. It also keeps those that have left HTTP: WebSockets and channels.
+
+Once a token has been created, a connection without any certificate is passed on instead: see `token_protocol.py`.
 """
 
 from __future__ import annotations
@@ -57,6 +59,7 @@ class Door:
         self.server = server
         self.answer = answer
         self.strangers: dict[Arrival, None] = {}  # the oldest first
+        self.connect_for_tokens: Callable[[], asyncio.Protocol] | None = None  # None: this address takes no tokens
         self._connect = connect
         self._holders: dict[bytes, Holder] = {}
         server.state.listen(self._state_changed)
@@ -68,7 +71,13 @@ class Door:
 
     def let_in(self, transport: asyncio.Transport) -> None:
         """Give the transport to a new connection. Raises: Forbidden."""
-        caller = identify(self.server, transport.get_extra_info("peer_certificate"))
+        certificate = transport.get_extra_info("peer_certificate")
+        if certificate is None and self.connect_for_tokens is not None and self.server.state.tokens.were_used:
+            protocol = self.connect_for_tokens()
+            transport.set_protocol(protocol)
+            protocol.connection_made(transport)
+            return
+        caller = identify(self.server, certificate)
         connection = self._connect()
         connection.caller = replace(caller, address=address_of(transport))
         if caller.certificate not in self._holders:

@@ -30,8 +30,10 @@ from pynori.http.connection.deadlines import ListenerLimits, check_time
 from pynori.http.connection.network import create_network, network_families
 from pynori.http.connection.protocol import Connection
 from pynori.http.connection.subscription_workers import worker_protocol
+from pynori.http.connection.token_protocol import ProxyConnection, TokenConnection
+from pynori.http.connection.token_watch import TokenWatch
 from pynori.http.core import watched
-from pynori.http.core.access import ANYBODY, Permission
+from pynori.http.core.access import ANYBODY, NOBODY, Permission
 from pynori.http.core.audit import address_of
 from pynori.http.core.request import Body, Request
 from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settle, status_line
@@ -99,6 +101,8 @@ class Listener:
         self.workers: set[asyncio.Protocol] | None = None  # of subscriptions; None: this address serves none
         self.handshakes: Handshakes | None = None
         self.door: Door | None = None
+        self.token_watch: TokenWatch | None = None if main is None else main.token_watch  # of a secured server
+        self._is_main = main is None
         self.audit: AuditLog | None = None
         self.refused = 0  # connections above the limit
         self._given_away = WeakSet[asyncio.Transport]()  # to protocols that are not HTTP
@@ -107,7 +111,7 @@ class Listener:
         self._heads: dict[tuple[int, bytes], bytes] = {}
         self._owner = OwningThread("the etags that a listener remembers")
         self._etags: dict[str, tuple[int, int, int]] = {}
-        self._sockets: sockets.Listening | None = None
+        self._sockets: list[sockets.Listening] = []
         self._network_users: set[Listener] = set() if main is None else main._network_users
         self._empty: asyncio.Future[None] | None = None
         self._is_frozen = False
@@ -121,9 +125,12 @@ class Listener:
         if address.is_secure and self.server.tls is not None:
             from pynori.http.connection.authentication import Door
 
-            self.door = Door(self.server, partial(Connection, self), self._last_answer)
+            self.door = Door(self.server, partial(Connection, self), self.last_answer)
+            if self._is_main:
+                self.token_watch = TokenWatch(self.server)
+                self.door.connect_for_tokens = partial(TokenConnection, self, self.token_watch)
             accept = self.door.arrival
-            self.handshakes = Handshakes(self.server.tls.choose_context, self._last_answer(BadRequest(NOT_TLS)))
+            self.handshakes = Handshakes(self.server.tls.choose_context, self.last_answer(BadRequest(NOT_TLS)))
             self.server.metrics.add_source(self._handshake_families)
         await self._listen(address, accept)
 
@@ -134,10 +141,19 @@ class Listener:
             self._network_users.add(self)
             self.shared.transport_codings = self.network.codings
         try:
-            self.address, self._sockets = await sockets.listen(address, accept, self.handshakes, self.network)
+            self.address, listening = await sockets.listen(address, accept, self.handshakes, self.network)
         except BaseException:
             self.close()
             raise
+        self._sockets.append(listening)
+
+    async def listen_for_proxies(self, address: Address) -> Address:
+        """Also serve the declared proxies at an address without TLS, and return it with the port that was bound."""
+        assert self.token_watch is not None
+        accept = partial(ProxyConnection, self, self.token_watch)
+        bound_address, listening = await sockets.listen(address, accept, None, self.network)
+        self._sockets.append(listening)
+        return bound_address
 
     @property
     def secured(self) -> bool:
@@ -149,8 +165,8 @@ class Listener:
 
         Every write that has begun gets a response, also with a grace time of 0: see `core/stopping.py`.
         """
-        if self._sockets is not None:
-            self._sockets.close()
+        for listening in self._sockets:
+            listening.close()
         self.shared.draining = True
         for connection in list(self.connections):
             connection.release_held()
@@ -182,14 +198,16 @@ class Listener:
 
     def close(self) -> None:
         """Stop at once: what is still connected is cut."""
-        if self._sockets is not None:
-            self._sockets.close()
+        for listening in self._sockets:
+            listening.close()
         for connection in list(self.connections):
             connection.abort()
         if self.handshakes is not None:
             self.handshakes.close()
         if self.door is not None:
             self.door.close()
+        if self.token_watch is not None and self._is_main:
+            self.token_watch.close()
         for transport in self._given_away:
             transport.abort()
         self._network_users.discard(self)
@@ -214,9 +232,9 @@ class Listener:
 
     def _too_many(self) -> bytes:
         count = self.limits.connections_max
-        return self._last_answer(Overloaded(f"the server has reached CONNECTIONS_MAX ({count}) open connections"))
+        return self.last_answer(Overloaded(f"the server has reached CONNECTIONS_MAX ({count}) open connections"))
 
-    def _last_answer(self, error: PynoriError) -> bytes:
+    def last_answer(self, error: PynoriError) -> bytes:
         refusal = error_response(error, "")
         fields = b"%bConnection: close\r\nContent-Length: %d\r\n\r\n" % (refusal.fields, len(refusal.body))
         return self.head(refusal.status, JSON) + fields + refusal.body
@@ -226,6 +244,8 @@ class Listener:
         self._given_away.add(transport)
 
     def worker_protocol(self, connection: Connection) -> asyncio.Protocol | None:
+        if connection.caller is NOBODY:
+            return None  # a worker with a token begins with a request
         if self.workers is None or len(self.workers) >= self.limits.connections_max:
             return None
         self.workers.add(protocol := worker_protocol(connection))

@@ -95,6 +95,9 @@ class ConnectionListener(RequestListener, Protocol):
     def bare_head(self, status: int) -> bytes:
         """The same for an answer without a body."""
 
+    def last_answer(self, error: PynoriError) -> bytes:
+        """The whole response for a connection that is refused before anything of it is parsed."""
+
     def freshness(self, request: Request) -> bytes:
         """Fields that tell the client to ask for the topology or its configuration again."""
 

@@ -6,14 +6,14 @@ the database.
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING
 
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request, Route, one_spelling
 from pynori.http.core.response import Response
-from pynori.server.server import Server
+from pynori.http.handlers.workers import find_subscriptions
 from pynori.subscriptions.connection import WorkerConnection
-from pynori.subscriptions.part import Subscriptions
 
 if TYPE_CHECKING:
     from pynori.http.connection.protocol import Connection
@@ -30,12 +30,4 @@ def worker_protocol(connection: Connection) -> WorkerConnection:
         request.require(Permission.READ, "a subscription worker")
         connection.upgraded = request
 
-    return WorkerConnection(admit, lambda database: _find(listener.server, one_spelling(database)))
-
-
-async def _find(server: Server, database: str) -> Subscriptions:
-    databases = server.databases
-    if databases.look_up(database.lower())[0] is None:
-        await databases.catch_up(database)
-        await databases.loading.load(database)
-    return databases.find(database).subscriptions
+    return WorkerConnection(admit, partial(find_subscriptions, listener.server))

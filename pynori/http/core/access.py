@@ -29,16 +29,25 @@ class Permission(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """The permissions of whoever is at the other end of a connection."""
+    """The permissions of whoever is at the other end of a connection, or has sent a request with a token."""
 
     # For requests whose path names no database: READ for whoever is known. An operator needs no other permission.
     server: Permission
     databases: Mapping[str, Permission] = field(default_factory=dict)  # by the database's name in lower case
     id: str = ""  # owns the operations that the caller begins; a renewed certificate keeps it
-    name: str = ""  # under which the certificate is registered
-    thumbprint: str = ""  # of the certificate; "": the server asks for none
+    name: str = ""  # of the token, or under which the certificate is registered
+    thumbprint: str = ""  # of the certificate; "": the caller has shown none
     certificate: bytes = field(default=b"", repr=False)  # DER
     address: str = ""  # host and port, where an audit log wants them
+    token_id: str = ""  # the public part of the token; "": the caller has sent none
+    is_proxied: bool = False  # The request has come through a declared proxy.
+
+    @property
+    def title(self) -> str:
+        """The caller as an error message names it."""
+        if not self.name:
+            return "the caller"
+        return f"the {'token' if self.token_id else 'certificate'} '{self.name}'"
 
     def held(self, database_name: str) -> Permission:
         """The highest permission of the caller for a database; "": for the server."""
@@ -70,3 +79,5 @@ CLEARANCES = {
 ACCESSES = {"Read": Permission.READ, "ReadWrite": Permission.WRITE, "Admin": Permission.DATABASE_ADMIN}
 # Every caller of a server that asks for no certificates and keeps no audit log. Its requests pass unchecked.
 ANYBODY = Caller(Permission.CLUSTER_ADMIN)
+# The caller of a connection without a certificate. Its requests get their own callers from their tokens.
+NOBODY = Caller(Permission.NONE)

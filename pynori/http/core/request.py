@@ -10,8 +10,9 @@ Query strings arrive in strange forms from the official clients (a leading `&`, 
 repeated, keys in any case, keys with a stray blank): `Request.query` takes them all and never fails on form, only on
 bytes that are not UTF-8. Names of header fields are lower-case bytes, as the protocol hands them over.
 
-A browser sends its client certificate whichever page asks. It also says who asks, in `Sec-Fetch-Site` and in `Origin`,
-which no page can forge. Other clients send neither, or name the server itself.
+A browser sends its client certificate whichever page asks, and its cookie to all pages of the same domain.
+It also says who asks, in `Sec-Fetch-Site` and in `Origin`, which no page can forge. Other clients send neither, or name
+the server itself.
 """
 
 from __future__ import annotations
@@ -206,7 +207,7 @@ class Route:
 
     def admit(self, request: Request) -> None:
         """Raises: Forbidden when the caller lacks the route's permission, or the page of another site asks."""
-        if request.caller.thumbprint and is_cross_site(request.fields, self.path):
+        if (request.caller.thumbprint or request.caller.token_id) and is_cross_site(request.fields, self.path):
             request.refuse("cross-site requests are not allowed, and 'Origin' or 'Sec-Fetch-Site' names another site")
         request.require(self.permission)
 
@@ -245,6 +246,7 @@ class RequestListener(Protocol):
     bodies: Budget
     answers: Budget
     stored_waits: StoredWaits
+    workers: set[asyncio.Protocol] | None  # of subscriptions; None: this address serves none
 
     def find(self, method: str, path: str) -> tuple[Route, str]:
         """The route, and the name of the database in the path. Raises: RouteNotFound."""
@@ -282,7 +284,7 @@ class Request(RequestBase):
         name = database_name or self.database_name
         if not self.caller.holds(permission, name):
             where = f"the database '{name[:200]}'" if name and permission < Permission.OPERATOR else "the server"
-            who = f"the certificate '{self.caller.name}'" if self.caller.name else "the caller"
+            who = self.caller.title
             self.refuse(f"{who} lacks the permission '{permission.text}' for {where}, which {action} needs")
 
     def refuse(self, reason: str) -> NoReturn:
@@ -435,7 +437,19 @@ class Request(RequestBase):
 
     def base_url(self) -> str:
         """The address of this node to tell the client: PublicServerUrl, else the host and port that the client used."""
-        if self.server.settings.public_url:
-            return self.server.url
+        if self.caller.is_proxied:
+            return self.node_urls()[self.server.state.node_tag]
+        return self.server.url if self.server.settings.public_url else self._used_url()
+
+    def node_urls(self) -> dict[str, str]:
+        """Return the addresses of all nodes by tag, as the client reaches them. None of them leads past its proxy."""
+        state = self.server.state
+        if not self.caller.is_proxied:
+            return state.node_urls(self.base_url())
+        pairs = (pair.split("=", 1) for pair in self.server.settings.proxy_node_urls or ())
+        at_proxy = {self.tag_of(node).upper(): url for node, url in pairs}
+        return {tag: at_proxy.get(tag) or self._used_url() for tag in state.node_urls("")}
+
+    def _used_url(self) -> str:
         host = self.fields.get(b"host")
         return at_host(self.server.url, host.decode("latin-1")) if host else self.server.url

@@ -11,6 +11,7 @@ from pynori_core.base import EngineError
 from pynori.config.page import explained
 from pynori.errors import CODE_FIELD, InternalError, PynoriError, from_engine
 from pynori.http.core.response import Response, encode_json, field
+from pynori.security.tokens import mask_tokens
 
 HUMANE_SIZES_CACHED = 1_024  # Statistics show four sizes for each collection, and few of them change.
 
@@ -40,7 +41,7 @@ def as_pynori_error(error: BaseException, url: str) -> PynoriError:
         if (message := explained(error.message)) != error.message:
             error.args = (message,)
         return error
-    log.error("unexpected failure at %s", url, exc_info=error)
+    log.error("unexpected failure at %s", mask_tokens(url), exc_info=error)
     return InternalError(f"the server failed unexpectedly: {type(error).__name__}: {error}")
 
 

@@ -25,7 +25,8 @@ def admin_routes(service: KvService, audit: AuditLog | None) -> list[Route]:
         async def handle(stream: Stream, request: ShardInfo) -> ShardInfo:
             if audit is None:
                 return await run(request)
-            line = AuditLine(audit, stream.call.session.caller, f"gRPC {method.path.decode('ascii')}", "", {})
+            caller = stream.call.session.caller_of(stream.call)
+            line = AuditLine(audit, caller, f"gRPC {method.path.decode('ascii')}", "", {})
             line.details.update(
                 shard=request.id,
                 snapshot=without_users(request.snapshot).partition("?")[0][:_NOTED_SIZE_MAX],

@@ -34,10 +34,14 @@ class CallerConnection(Connection):
         self.change_caller(replace(self.caller, address=address_of(transport)))
         super().connection_made(transport)
 
+    def caller_of(self, call: Call) -> Caller:
+        """Return who has made a call, with the present permissions. Raise Forbidden if that caller has none left."""
+        return self.caller
+
     def change_caller(self, caller: Caller) -> bool:
         """Update the caller's rights and end the calls that they forbid. Return True: the connection can stay open."""
         self.caller = caller
-        self.routes = {path: route for path, route in self.shared.routes.items() if _may_call(caller, route)}
+        self.routes = {path: route for path, route in self.shared.routes.items() if may_call(caller, route)}
         for call in self.calls.values():
             if call.path not in self.routes and not call.is_finished:
                 if isinstance(call.state, Stream):
@@ -51,7 +55,8 @@ class CallerConnection(Connection):
 
     def require(self, call: Call, permission: Permission, namespace: bytes) -> None:
         """Raise Forbidden unless the caller has a permission for a namespace; for the empty one, the hashed keys."""
-        if self.caller.server < OPERATOR and not self.caller.holds(permission, scope_of(namespace)):
+        caller = self.caller_of(call)
+        if caller.server < OPERATOR and not caller.holds(permission, scope_of(namespace)):
             raise self._refuse(call, permission, scope_of(namespace))
 
     @contextmanager
@@ -72,13 +77,14 @@ class CallerConnection(Connection):
         return self._refuse(call, Permission(route.permission), scope)
 
     def _refuse(self, call: Call, permission: Permission, scope: str) -> Forbidden:
-        refusal = Forbidden(lacks(self.caller, permission, scope))
+        caller = self.caller_of(call)
+        refusal = Forbidden(lacks(caller, permission, scope))
         if self._audit is not None:
-            AuditLine(self._audit, self.caller, f"gRPC {call.path.decode('ascii')}", "", {}).write(refusal)
+            AuditLine(self._audit, caller, f"gRPC {call.path.decode('ascii')}", "", {}).write(refusal)
         return refusal
 
 
-def _may_call(caller: Caller, route: Route) -> bool:
+def may_call(caller: Caller, route: Route) -> bool:
     """Return whether a caller may use a method. Those that also serve namespaces check the one of each call."""
     scopes = [KEYS]
     if route.method.service in (methods.NAMESPACES, methods.LOCKS, methods.META):

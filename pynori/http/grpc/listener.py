@@ -21,6 +21,7 @@ from pynori.http.grpc.admin import admin_routes
 from pynori.http.grpc.callers import CallerConnection
 from pynori.http.grpc.keys import KeyMethods
 from pynori.http.grpc.namespaces import NamespaceMethods
+from pynori.http.grpc.token_calls import TokenCallConnection
 from pynori.http.grpc.watches import Watches
 from pynori.rpc import methods
 from pynori.rpc.health import health_routes
@@ -78,8 +79,10 @@ class RpcListener(Listener):
             from pynori.http.connection.authentication import Door
             from pynori.http.grpc.secured import Contexts, RpcArrival
 
-            self.door = Door(self.server, partial(Connection, self), self._last_answer)
+            self.door = Door(self.server, partial(Connection, self), self.last_answer)
             self._rpc_door = Door(self.server, connect, lambda _: b"")
+            assert self.token_watch is not None
+            self._rpc_door.connect_for_tokens = partial(TokenCallConnection, self.rpc, self.audit, self.token_watch)
             accept_rpc, accept_http = partial(RpcArrival, self._rpc_door), self.door.arrival
             self.handshakes = Handshakes(Contexts(self.server.tls).choose, refusal_frame(TLS_REQUIRED))
         accept = partial(_Newcomer, self.newcomers, accept_rpc, accept_http)

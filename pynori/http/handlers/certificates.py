@@ -13,6 +13,7 @@ from pynori.errors import BadRequest, InvalidArgument
 from pynori.http.authentication.certificate_bodies import definition_of, given_end, given_rights
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, field, json_response
+from pynori.http.handlers import tokens
 
 if TYPE_CHECKING:
     from pynori.http.authentication.certificate_registry import Registry
@@ -69,7 +70,9 @@ def get(request: Request) -> Response:
 
 
 def who_am_i(request: Request) -> Response:
-    """Return the caller's certificate with its permissions; nothing on a server without TLS."""
+    """Return the caller's certificate or token with its permissions; nothing on a server without TLS."""
+    if token := request.server.state.tokens.get(request.caller.token_id):
+        return json_response(tokens.describe(request.server, token))
     return json_response(registry_of(request).describe_caller()) if request.caller.certificate else Response(204)
 
 

@@ -17,6 +17,8 @@ def open_channel(request: Request) -> Upgrade | Response:
     # Before anything is begun for the caller: an operation may change this node.
     if request.fields.get(b"upgrade", b"").lower() != UPGRADE.encode("ascii"):
         return Response(426, b"", field("Upgrade", UPGRADE), close=True)
+    if request.caller.token_id:
+        request.refuse("a channel between nodes needs a certificate, not a token")
     name = request.fields.get(b"pynori-operation", b"").decode("latin-1")
     accept = request.server.channels.get(name)
     if accept is None:

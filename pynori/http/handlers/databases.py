@@ -107,7 +107,7 @@ async def create(request: Request) -> Response:
 
 def addresses(request: Request, tags: list[str]) -> list[str]:
     """The URLs of nodes; for this node, the one that the client used."""
-    urls = request.server.state.node_urls(request.base_url())
+    urls = request.node_urls()
     return [urls[tag] for tag in tags if tag in urls]
 
 
@@ -244,7 +244,7 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
 
 def nodes_topology(request: Request, known: dict[str, Any]) -> dict[str, Any]:
     """The nodes of a database by their roles, in order, each with its address and who feeds it."""
-    urls = request.server.state.node_urls(request.base_url())
+    urls = request.node_urls()
     away = request.server.state.away()  # the last members stay members when they are lost
 
     def nodes(field: str) -> list[dict[str, Any]]:

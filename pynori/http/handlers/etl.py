@@ -220,7 +220,7 @@ async def statistics(request: Request) -> Response:
     """
     record, part = record_of(request), request.server.databases.find(request.database_name).etl
     wanted, results = {name.lower() for name in request.texts("name")}, []
-    urls = request.server.state.node_urls(request.base_url())
+    urls = request.node_urls()
     for kind, task in etl_tasks(record):
         if wanted and task["Name"].lower() not in wanted:
             continue

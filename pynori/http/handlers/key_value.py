@@ -57,7 +57,7 @@ def lacks(caller: Caller, permission: Permission, scope: str = KEYS) -> str:
     """The message for a caller who may not do this with keys."""
     what = f"the permission '{permission.text}' for '{scope}'"
     what = "the clearance of an operator" if permission >= Permission.OPERATOR else what
-    return f"the certificate '{caller.name}' lacks {what}, which this call of the key-value service needs"
+    return f"{caller.title} lacks {what}, which this call of the key-value service needs"
 
 
 def get(request: Request) -> Deferred:

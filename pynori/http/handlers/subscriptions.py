@@ -148,7 +148,7 @@ def _task(request: Request, store: ClusterSubscriptions, entry: Entry) -> dict[s
     server, node = request.server, store.responsible(entry)
     opened, _ = server.databases.look_up(request.database_name.lower())
     is_active = opened is not None and opened.subscriptions.has_workers(entry["SubscriptionName"])
-    url = server.state.node_urls(request.base_url()).get(node)
+    url = request.node_urls().get(node)
     return shown(entry) | {
         "TaskId": entry["SubscriptionId"],
         "TaskName": entry["SubscriptionName"],

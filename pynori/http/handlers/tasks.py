@@ -220,7 +220,7 @@ def shape(request: Request, record: Record, kind: TaskType, task: dict[str, Any]
     working = request.server.backups.shape(record["DatabaseName"], task["TaskId"]) if kind is BACKUP else {}
     if kind.name == "CdcSink" and (opened := request.server.databases.look_up(record["DatabaseName"])[0]):
         working = next((each.details() for each in opened.etl.pipelines() if each.id == task["TaskId"]), {})
-    url = request.server.state.node_urls(request.base_url()).get(node)
+    url = request.node_urls().get(node)
     return {
         "TaskId": task["TaskId"],
         "TaskName": task["Name"],

@@ -53,7 +53,7 @@ def database(request: Request) -> Response:
     state = request.server.state
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
-    return json_response(state.shapes.database_topology(name, request.base_url()))
+    return json_response(state.shapes.database_topology(name, request.base_url(), request.node_urls()))
 
 
 async def cluster(request: Request) -> Response:
@@ -61,7 +61,7 @@ async def cluster(request: Request) -> Response:
     state = request.server.state
     votes = {"CannotVote": await abstaining_nodes(state)} if request.flag("votes") else {}
     names = {"NodeIds": state.naming.names.node_ids} if request.flag("names") else {}
-    return json_response({**state.shapes.cluster_topology(request.base_url()), **votes, **names})
+    return json_response({**state.shapes.cluster_topology(request.base_url(), request.node_urls()), **votes, **names})
 
 
 async def bootstrap(request: Request) -> Response:

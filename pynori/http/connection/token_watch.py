@@ -1,0 +1,92 @@
+"""Follows the connections, of HTTP and of gRPC, whose requests are authenticated by tokens.
+
+It bounds those that have not shown a valid token yet, and ends the work of tokens that were revoked or have expired.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Protocol
+
+from pynori import limits
+from pynori.cluster.commands.tokens import PREFIX
+from pynori.cluster.consensus.store import Changed
+from pynori.http.authentication.proxies import Proxies
+from pynori.http.authentication.token_callers import TokenCallers
+from pynori.http.core.access import Caller
+from pynori.http.core.audit import about_caller
+from pynori.server.server import Server
+
+
+class Followed(Protocol):
+    """A connection without a certificate."""
+
+    def review(self) -> None:
+        """End the requests in progress that their tokens no longer allow."""
+
+
+class TokenWatch:
+    """All listeners of a server share one."""
+
+    def __init__(self, server: Server) -> None:
+        self.callers = TokenCallers(server)
+        self.proxies = Proxies(server.settings.proxy_addresses or ())
+        self.strangers: dict[asyncio.Transport, asyncio.TimerHandle] = {}  # the oldest first
+        self._server = server
+        self._connections: dict[Followed, asyncio.Transport] = {}  # also those that have left HTTP
+        server.state.listen(self._state_changed)
+        self._tick()
+
+    def follow(self, connection: Followed, transport: asyncio.Transport, is_proxy: bool) -> None:
+        """Follow a new connection. Unless it is that of a proxy, it is cut if it shows no valid token in time."""
+        self._connections[connection] = transport
+        if is_proxy:
+            return
+        if len(self.strangers) >= limits.STRANGERS_MAX:
+            self._cut_stranger(next(iter(self.strangers)))
+        loop = asyncio.get_running_loop()
+        self.strangers[transport] = loop.call_later(limits.STRANGER_TIME_MS / 1_000, self._cut_stranger, transport)
+
+    def forget(self, connection: Followed) -> None:
+        """Forget a connection that was lost."""
+        if (transport := self._connections.pop(connection, None)) is not None:
+            self._stop_timer(transport)
+
+    def accept(self, connection: Followed, caller: Caller) -> None:
+        """Note that a connection has shown a valid token, which is not that of its previous request."""
+        if (transport := self._connections.get(connection)) is not None:
+            self._stop_timer(transport)
+        self.record(caller, outcome="accepted")
+
+    def record(self, caller: Caller, **fields: str) -> None:
+        if (audit := self._server.audit) is not None:
+            audit.write_frequent("connection", caller.name, **about_caller(caller), **fields)
+
+    def close(self) -> None:
+        self._ticker.cancel()
+        self._connections.clear()
+        for transport in list(self.strangers):
+            self._cut_stranger(transport)
+
+    def _stop_timer(self, transport: asyncio.Transport) -> None:
+        if (timer := self.strangers.pop(transport, None)) is not None:
+            timer.cancel()
+
+    def _cut_stranger(self, transport: asyncio.Transport) -> None:
+        self._stop_timer(transport)
+        transport.abort()
+
+    def _review(self) -> None:
+        for connection, transport in list(self._connections.items()):
+            if transport.is_closing():
+                self.forget(connection)
+            else:
+                connection.review()
+
+    def _tick(self) -> None:
+        self._ticker = asyncio.get_running_loop().call_later(limits.CALLERS_REVIEW_MS / 1_000, self._tick)
+        self._review()
+
+    def _state_changed(self, changed: Changed) -> None:
+        if any(table == "cluster" and key.startswith(PREFIX) for table, key in changed):
+            self._review()

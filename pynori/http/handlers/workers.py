@@ -1,0 +1,53 @@
+"""Connections of subscription workers that begin as an HTTP request, and so can carry a token and pass a proxy."""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+
+from pynori import limits
+from pynori.errors import Forbidden, Overloaded
+from pynori.http.core.request import Request, one_spelling
+from pynori.http.core.response import Response, Upgrade, field
+from pynori.runtime.net.channel import UPGRADE
+from pynori.server.server import Server
+from pynori.subscriptions.connection import WorkerConnection
+from pynori.subscriptions.part import Subscriptions
+
+
+def connect(request: Request) -> Upgrade | Response:
+    """Upgrade the connection to the protocol of subscription workers."""
+    if request.fields.get(b"upgrade", b"").lower() != UPGRADE.encode("ascii"):
+        return Response(426, b"", field("Upgrade", UPGRADE), close=True)
+    workers = request.listener.workers
+    if workers is None or len(workers) >= limits.CONNECTIONS_MAX:
+        raise Overloaded(f"the server has reached CONNECTIONS_MAX ({limits.CONNECTIONS_MAX}) subscription workers")
+    return Upgrade(UPGRADE, _UpgradedWorker(request.server, request.database_name, workers))
+
+
+async def find_subscriptions(server: Server, database: str) -> Subscriptions:
+    """Return the subscriptions of the database that a worker names, which is loaded if necessary."""
+    name = one_spelling(database)
+    databases = server.databases
+    if databases.look_up(name.lower())[0] is None:
+        await databases.catch_up(name)
+        await databases.loading.load(name)
+    return databases.find(name).subscriptions
+
+
+class _UpgradedWorker(WorkerConnection):
+    """A worker that may use only the database for which its request was admitted."""
+
+    def __init__(self, server: Server, database_name: str, workers: set[asyncio.Protocol]) -> None:
+        super().__init__(self._require_own_database, partial(find_subscriptions, server))
+        self._database_name = database_name
+        self._workers = workers
+        self.on_lost = partial(workers.discard, self)
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._workers.add(self)
+        super().connection_made(transport)
+
+    def _require_own_database(self, database: str) -> None:
+        if one_spelling(database).lower() != self._database_name.lower():
+            raise Forbidden(f"this connection was opened for the database '{self._database_name}'")

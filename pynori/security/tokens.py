@@ -1,0 +1,33 @@
+"""The format of API tokens: `pynori_`, a public id of 8 bytes, `_`, and a secret of 32 bytes, both in hexadecimal."""
+
+from __future__ import annotations
+
+import re
+from hashlib import sha256
+
+from pynori.runtime.rand import Rand
+
+_ID_SIZE_BYTES = 8
+_SECRET_SIZE_BYTES = 32
+_TOKEN = re.compile(r"pynori_([0-9a-f]{16})_[0-9a-f]{64}")
+_WHOLE_OR_TRUNCATED = re.compile(r"(pynori_[0-9a-f]{16}_)[0-9a-f]+")
+
+
+def generate_token(rand: Rand) -> str:
+    return f"pynori_{rand.random_bytes(_ID_SIZE_BYTES).hex()}_{rand.random_bytes(_SECRET_SIZE_BYTES).hex()}"
+
+
+def token_id(token: str) -> str:
+    """Return the public id in a token, or "" if the string is not a token."""
+    match = _TOKEN.fullmatch(token)
+    return match[1] if match else ""
+
+
+def hash_token(token: str) -> str:
+    """Return what the cluster stores in the place of a token."""
+    return sha256(token.encode("ascii")).hexdigest()
+
+
+def mask_tokens(text: str) -> str:
+    """Remove the secret of each token from a text that is about to be logged."""
+    return _WHOLE_OR_TRUNCATED.sub(r"\1***", text)
