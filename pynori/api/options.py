@@ -35,7 +35,17 @@ class Keywords(TypedDict, total=False):
     certificate_key: str | os.PathLike[str] | None
     certificate_password: str | None
     authority: str | os.PathLike[str] | None
+    token: str | None
     key: Key | bytes | str | None
+
+
+class _Secret(str):
+    """A string that no traceback or debugger shows."""
+
+    __slots__ = ()
+
+    def __repr__(self) -> str:
+        return "'***'"
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,10 +65,15 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     certificate_key: str | os.PathLike[str] | None = None  # when that file does not hold the key
     certificate_password: str | None = None
     authority: str | os.PathLike[str] | None = None  # the server's issuer; None: those that the system trusts
+    token: str | None = None  # an API token for an https address, in the place of a certificate
     key: Key | bytes | str | None = None  # encrypts the database: 32 bytes, or their base64
 
     def __post_init__(self) -> None:
         msgspec.structs.force_setattr(self, "key", self.database_key)  # checked, and in no repr
+        if self.token is not None:
+            if not isinstance(self.token, str):
+                raise InvalidArgument(f"token must be a string, got {type(self.token).__name__}")
+            msgspec.structs.force_setattr(self, "token", _Secret(self.token))
         seconds_max = limits.QUERY_WAIT_MS_MAX / 1_000
         if not isinstance(self.timeout, int | float) or not 0 < self.timeout <= seconds_max:
             raise InvalidArgument(f"timeout must be above 0 and at most {seconds_max:g} seconds, got {self.timeout!r}")

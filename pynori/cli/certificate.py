@@ -16,6 +16,7 @@ import msgspec
 
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
+from pynori.cli.rights import describe_permissions, rights_of, split_values, with_rights
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
@@ -26,7 +27,6 @@ from pynori.runtime.net.address import SERVER
 from pynori.security.files import write_private
 
 ROUTE = "/admin/certificates"
-CLEARANCES = {"user": "ValidUser", "operator": "Operator", "cluster-admin": "ClusterAdmin"}
 PAGE_SIZE = 1_024
 PATH = click.Path(path_type=Path)
 FOLDER = click.argument("folder", type=PATH, default="certificates")
@@ -54,7 +54,7 @@ def create(folder: Path, hosts: tuple[str, ...]) -> None:
         from pynori.security.starter_set import StarterSet
 
         files = StarterSet(folder.absolute())
-        files.create(_each(hosts))
+        files.create(split_values(hosts))
     say(f"Start a node:\n  pynori serve --settings {shlex.quote(str(files.settings))}\nConnect as its administrator:")
     variables = {
         "PYNORI_URL": SERVER.secure(), variable_of("certificate"): files.admin,
@@ -72,7 +72,7 @@ def renew(folder: Path, hosts: tuple[str, ...]) -> None:
         from pynori.security.starter_set import StarterSet
 
         files = StarterSet(folder)
-        new = files.renew(_each(hosts))
+        new = files.renew(split_values(hosts))
     say(f"{files.server} is valid until {new.not_after:%Y-%m-%d}. A node that loads it passes it to the others.")
 
 
@@ -135,39 +135,20 @@ def list_clients(url: str, as_json: bool) -> None:
         print_json(certificates=found)
         return
     for each in found:
-        permissions = ", ".join(f"{name}: {access}" for name, access in (each["Permissions"] or {}).items())
         line = f"{each['Thumbprint']} {(each['NotAfter'] or '-')[:10]:10} {each['SecurityClearance']:12} {each['Name']}"
         line += ", disabled" if each.get("Disabled") else ""
-        show(f"{line} ({permissions})" if permissions else line)
+        show(line + describe_permissions(each["Permissions"]))
 
 
 @command.command()
 @click.argument("name")
-@click.option("--read", multiple=True, metavar="DATABASE", help="Grant read access to this database.")
-@click.option("--write", multiple=True, metavar="DATABASE", help="Grant read and write access to this database.")
-@click.option("--admin", multiple=True, metavar="DATABASE", help="Grant admin access to this database.")
-@click.option(
-    "--clearance",
-    type=click.Choice(list(CLEARANCES)),
-    default="user",
-    show_default=True,
-    help="The security clearance.",
-)
+@with_rights
 @click.option("--file", type=PATH, help="Register this existing certificate. Its key is not sent.")
 @PASSWORD
 @URL
-def add(
-    url: str, name: str, read: tuple[str, ...], write: tuple[str, ...], admin: tuple[str, ...], clearance: str,
-    file: Path | None, password: str | None,
-) -> None:  # fmt: skip
+def add(url: str, name: str, file: Path | None, password: str | None, **rights: Any) -> None:
     """Register a new client certificate, and write it to NAME.pem and NAME.pfx."""
-    accesses = (("Read", read), ("ReadWrite", write), ("Admin", admin))
-    permissions = {database: access for access, databases in accesses for database in _each(databases)}
-    if clearance == "user" and not permissions:
-        raise click.UsageError("no permission given. Use --read, --write or --admin with a database, or --clearance.")
-    if clearance != "user" and permissions:
-        raise click.UsageError(f"the clearance {clearance} covers all databases. Omit either it or the databases.")
-    definition = {"Name": name, "SecurityClearance": CLEARANCES[clearance], "Permissions": permissions}
+    definition = rights_of(name, **rights)
     with _working_on_files(), server_at(url) as client:
         if file is None:
             _generate(client, definition, password)
@@ -225,11 +206,6 @@ def _registered(client: HttpClient) -> list[dict[str, Any]]:
         found += page
         if len(page) < PAGE_SIZE:
             return found
-
-
-def _each(values: tuple[str, ...]) -> list[str]:
-    """The values of a repeated option, which may also stand between commas."""
-    return [word.strip() for value in values for word in value.split(",") if word.strip()]
 
 
 @contextmanager

@@ -30,6 +30,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "kv": ("kv", "Read, write and watch the keys of the key-value service."),
     "etl": ("etl", "Create, test and watch ETL tasks, which feed SQL, Parquet, queues and other databases."),
     "certificate": ("certificate", "Create TLS certificates for a cluster, and manage client certificates."),
+    "token": ("token", "Create, list and revoke API tokens."),
     "key": ("key", "Create encryption keys, and change a master key."),
     "alerts": ("alerts", "List the alerts of a cluster, or dismiss some."),
     "top": ("top", "Show the load of a cluster, live."),

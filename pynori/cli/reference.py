@@ -21,7 +21,7 @@ HEAD = """\
 `pynori SUBCOMMAND --help` prints the same text as this page. Data goes to stdout, and messages go to stderr.
 Subcommands that connect to a server read its URL from `--url` or `PYNORI_URL`.
 """
-TLS_NAMES = ("certificate", "certificate_key", "certificate_password", "authority")
+TLS_NAMES = ("certificate", "certificate_key", "certificate_password", "authority", "token")
 COMMON_ROWS = (
     f"- `--url TEXT`: The URL of the server, or of any node of the cluster. Default: `{SERVER}`.",
     "- `--json`: Print one JSON document.",

@@ -13,7 +13,7 @@ from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, with_query
 from pynori.client.tls import client_tls, variable_of
-from pynori.errors import BadRequest
+from pynori.errors import BadRequest, Forbidden
 from pynori.limits import CLIENT_TIMEOUT_MS
 from pynori.runtime.net.address import SERVER
 from pynori.runtime.net.sockets import ClientTls, HandshakeFailed
@@ -26,6 +26,7 @@ _TLS_OPTIONS = {
     "certificate_key": "The private key of the client certificate, if it is in a separate PEM file.",
     "certificate_password": "The password of the client certificate.",
     "authority": "The CA certificate of the server, if the system does not trust it.",
+    "token": "An API token, in the place of a certificate. Other users can see arguments, so prefer the variable.",
 }
 _SERVER_URL = "pynori.url"  # the key of `server_url` in click's context
 
@@ -54,8 +55,9 @@ def with_tls(verb: Verb) -> Verb:
         context.meta.setdefault(_TLS, {})[option.name] = value
 
     for keyword, sentence in reversed(_TLS_OPTIONS.items()):
+        is_text = keyword in ("certificate_password", "token")
         verb = click.option(
-            f"--{keyword.replace('_', '-')}", metavar="TEXT" if "password" in keyword else "FILE", expose_value=False,
+            f"--{keyword.replace('_', '-')}", metavar="TEXT" if is_text else "FILE", expose_value=False,
             is_eager=True, callback=keep, help=f"{sentence}  [default: ${variable_of(keyword)}]",
         )(verb)  # fmt: skip
     return verb
@@ -117,5 +119,7 @@ def _end_for(error: RequestFailed | ServerNotReachable) -> NoReturn:
         end(exit_codes.NOT_REACHABLE, f"{error}. Is the server running? Start one with: pynori serve")
     if error.wire_name.endswith("DatabaseDoesNotExistException"):
         end(exit_codes.NOT_FOUND, str(error))
+    if error.wire_name == Forbidden.wire_name:
+        end(exit_codes.NOT_ALLOWED, str(error))
     code = {403: exit_codes.NOT_ALLOWED, 404: exit_codes.NOT_FOUND, 409: exit_codes.CONFLICT}.get(error.status)
     end(exit_codes.FAILED if code is None else code, str(error))

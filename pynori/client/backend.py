@@ -41,6 +41,7 @@ from pynori.errors import (
     PynoriError,
 )
 from pynori.runtime.net.address import Address, is_secure
+from pynori.runtime.net.channel import UPGRADE
 from pynori.runtime.scheduling import threads
 
 T = TypeVar("T")
@@ -111,6 +112,8 @@ class ServerBackend(Backend):
             raise ConnectionError(str(error)) from error
         if reply.status != 200:
             raise reply.error()
+        if node.has_token:  # only a request can carry it
+            return node.upgrade(database_path(self.name, "/subscriptions/worker"), UPGRADE, timeout_ms)
         address = Address.parse(reply.json()["Url"], "tcp")
         return node.dial(address.host, address.port, timeout_ms)
 

@@ -15,9 +15,21 @@ from pynori import limits
 from pynori.api.options import Options
 from pynori.client.http import with_query
 from pynori.client.node import Call, NoAnswer, Node
-from pynori.errors import Conflict, DatabaseDoesNotExist, Forbidden, InvalidArgument, NodesNotReachable, WrongKey
+from pynori.errors import (
+    CODE_FIELD,
+    Conflict,
+    DatabaseDoesNotExist,
+    Forbidden,
+    InvalidArgument,
+    NodesNotReachable,
+    TooManyFailures,
+    Unauthenticated,
+    WrongKey,
+)
 from pynori.runtime.net.address import SERVER, Address, parse_database_address
 from pynori.runtime.net.sockets import ClientTls
+
+_NOT_ALLOWED = (Forbidden.status, Unauthenticated.status, TooManyFailures.status)
 
 
 class Instance(msgspec.Struct, rename="pascal"):
@@ -129,7 +141,7 @@ class Discovery:
         reply = node.send(Call("GET", with_query("/topology", name=self._name)), timeout_ms)
         if "database-missing" in reply.fields:
             raise DatabaseDoesNotExist(self._name)
-        if self.tls is not None and reply.status == Forbidden.status:
+        if reply.status in _NOT_ALLOWED and (self.tls is not None or CODE_FIELD.lower() in reply.fields):
             raise reply.error()
         try:
             topology = msgspec.json.decode(reply.body, type=Topology)

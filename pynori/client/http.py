@@ -90,7 +90,7 @@ class HttpClient:
         connection = earlier = self._connection
         if connection is None or not connection.is_reusable:
             self.close()
-            connection = self._connection = Connection(self._dial(), self._address)
+            connection = self._connection = Connection(self._dial(), self._address, self.tls)
         try:
             status, _ = connection.ask(method, path, body, {} if body is None else {"Content-Type": content_type})
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError) as error:

@@ -127,6 +127,20 @@ class Node:
         """A connection to another address of this node, with the same TLS. Raises: OSError."""
         return dial_blocking(Address(self._address.scheme, host, port), timeout_ms, self._tls)
 
+    @property
+    def has_token(self) -> bool:
+        return self._tls is not None and bool(self._tls.token)
+
+    def upgrade(self, path: str, protocol: str, timeout_ms: int) -> socket.socket:
+        """Return a new connection that a request has switched to another protocol. Raises: OSError."""
+        connection = Connection(dial_blocking(self._address, timeout_ms, self._tls), self._address, self._tls)
+        try:
+            connection.upgrade(path, protocol)
+        except BaseException:
+            connection.close()
+            raise
+        return connection.socket
+
     def _connection(self, timeout_ms: int) -> Connection:
         while connection := self._idle.take():
             readable = select.poll()
@@ -138,7 +152,7 @@ class Node:
             connected = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS), self._tls)
         except (ConnectionError, ValueError) as error:
             raise NoAnswer(str(error), False) from error
-        return Connection(connected, self._address)
+        return Connection(connected, self._address, self._tls)
 
     def _pieces(self, connection: Connection) -> Generator[bytes, None, None]:
         with contextlib.closing(connection):

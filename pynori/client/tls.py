@@ -1,4 +1,4 @@
-"""The TLS of a client, from its keywords or the environment. PEM files need no extra."""
+"""The TLS and the token of a client, from its keywords or the environment. PEM files need no extra."""
 
 from __future__ import annotations
 
@@ -21,18 +21,35 @@ def variable_of(keyword: str) -> str:
 
 def client_tls(options: Options) -> ClientTls:
     """Raises: InvalidArgument, which names the file and the cause; BadRequest for a PFX without the extra."""
-    certificate, authority = _path(options, "certificate"), _path(options, "authority")
+    token = _token(options)
+    context = new_context(None) if token else _certificate_context(options)
+    if (authority := _path(options, "authority")) is None:
+        context.load_default_certs()
+    else:
+        trust(context, read_authorities(authority))
+    return ClientTls(context, token=token)
+
+
+def _token(options: Options) -> str:
+    """Return the token to send, or "". Keywords go before the environment, where a token goes first."""
+    if options.certificate:
+        if options.token:
+            raise InvalidArgument("a client needs either a certificate or a token, got both")
+        return ""
+    token = (options.token or os.environ.get(variable_of("token"), "")).strip()
+    if not (token.isascii() and token.isprintable()):
+        raise InvalidArgument("a token must have only printable ASCII characters. Copy it again.")
+    return token
+
+
+def _certificate_context(options: Options) -> ssl.SSLContext:
+    certificate = _path(options, "certificate")
     # The key of the environment belongs to the certificate of the environment.
     key = None if options.certificate and not options.certificate_key else _path(options, "certificate_key")
     password = options.certificate_password or os.environ.get(variable_of("certificate_password"))
     if certificate is None and key is not None:
         raise InvalidArgument(f"the key {key} needs its certificate")
-    context = new_context(None) if certificate is None else _showing(certificate, key, password)
-    if authority is None:
-        context.load_default_certs()
-    else:
-        trust(context, read_authorities(authority))
-    return ClientTls(context)
+    return new_context(None) if certificate is None else _showing(certificate, key, password)
 
 
 def _path(options: Options, keyword: str) -> Path | None:

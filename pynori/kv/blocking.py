@@ -29,12 +29,12 @@ def connect(
     Args:
         addresses: The gRPC addresses of one or more nodes, as a list or separated by commas. The others are discovered.
         timeout: Seconds for each operation, with its retries. Default: 10. Maximum: 300.
-        tls: `certificate`, `certificate_key`, `certificate_password` and `authority`, as for `pynori.open`. With any
-            of them, or with `https://` before the addresses, the client uses TLS.
+        tls: `certificate`, `certificate_key`, `certificate_password`, `authority` and `token`, as for `pynori.open`.
+            With any of them, or with `https://` before the addresses, the client uses TLS.
 
     Raises:
         NodesNotReachable: No node responds.
-        Forbidden: The certificate is unknown, or has no permission for `@kv` or for a namespace.
+        Forbidden: The certificate or token is unknown, or has no permission for `@kv` or for a namespace.
     """
     return Client(lambda: aconnect(addresses, timeout=timeout, **tls))
 

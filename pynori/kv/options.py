@@ -25,6 +25,7 @@ class TlsKeywords(TypedDict, total=False):
     certificate_key: str | os.PathLike[str] | None
     certificate_password: str | None
     authority: str | os.PathLike[str] | None
+    token: str | None
 
 
 def new_router(addresses: str | Sequence[str], timeout: float, **keywords: Unpack[TlsKeywords]) -> Router:

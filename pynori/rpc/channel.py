@@ -19,6 +19,7 @@ from urllib.parse import unquote_to_bytes
 from pynori_core.rpc import Call, Compressed, Memory, Session
 
 from pynori import limits
+from pynori.rpc import health
 from pynori.rpc.library import require_library
 from pynori.rpc.schema import Method, Request, Response
 from pynori.rpc.status import ERROR_FIELD, TLS_REQUIRED, Fields, ResetCode, RpcError, Status, refusal_reason
@@ -48,11 +49,14 @@ class Channel:
         self._connection: _Connection | None = None
         self._connections: set[_Connection] = set()  # also those that only finish their calls
         self._dialing: asyncio.Task[_Connection] | None = None
-        self._head = (
+        self._head: Fields = (
             (b":method", b"POST"),
             (b":scheme", address.scheme.encode("ascii")),
             (b":authority", address.host_and_port.encode("idna")),
         )
+        self._authorization: Fields = ()
+        if tls is not None and tls.token and address.is_secure:
+            self._authorization = ((b"authorization", f"Bearer {tls.token}".encode("ascii")),)
 
     async def call(self, method: Method[Request, Response], request: Request, timeout_s: float | None) -> Response:
         """One request and its response. Raises: RpcError."""
@@ -75,6 +79,7 @@ class Channel:
             (b":path", method.path),
             (b"content-type", b"application/grpc"),
             (b"te", b"trailers"),
+            *self._authorization,
             *self.metadata,
         )
         if timeout_s is not None:
@@ -130,6 +135,10 @@ class Channel:
         if connection.is_leaving or connection.cause:
             raise ConnectionError(f"{self.address}: {connection.cause or 'it takes no more calls'}")
         self._connection = connection
+        if self._authorization:
+            # The server cuts a connection that has shown no token, and this one may not be needed for a while.
+            with suppress(RpcError):
+                await self.call(health.CHECK, health.HealthCheckRequest(), timeout_ms / 1_000)
         return connection
 
 

@@ -50,6 +50,7 @@ def pynori_url(pynori_server: LocalServer) -> Iterator[str]:
             patch.setenv("PYNORI_CLIENT_CERTIFICATE", pynori_server.certificate)
             patch.setenv("PYNORI_CLIENT_AUTHORITY", pynori_server.authority)
             patch.delenv("PYNORI_CLIENT_CERTIFICATE_KEY", raising=False)
+            patch.delenv("PYNORI_CLIENT_TOKEN", raising=False)
         yield f"{pynori_server.url}/{name}"
 
 

@@ -16,6 +16,7 @@ import httptools
 
 from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.net.address import Address
+from pynori.runtime.net.sockets import ClientTls
 
 _is_target = re.compile(r"[!-~]+").fullmatch
 _is_value = re.compile(r"[\t -~\x80-\xff]*").fullmatch
@@ -55,12 +56,14 @@ class Incoming:
 
 
 class Connection:
-    """Owns a connected socket. One thread may use it at a time."""
+    """Owns a connected socket. One thread may use it at a time. With TLS, each request carries the token of `tls`."""
 
-    def __init__(self, connected: socket.socket, address: Address) -> None:
+    def __init__(self, connected: socket.socket, address: Address, tls: ClientTls | None = None) -> None:
         self.socket = connected
         host = f"[{address.host.partition('%')[0]}]" if ":" in address.host else address.host.encode("idna").decode()
         self._own_fields = f"Host: {host}:{address.port}\r\nAccept-Encoding: identity\r\n"
+        if tls is not None and tls.token and address.is_secure:
+            self._own_fields += f"Authorization: Bearer {tls.token}\r\n"
         self._answer = Incoming()
         self.is_reusable = True  # it is open, and the last answer has been read to its end
 
@@ -96,6 +99,21 @@ class Connection:
         if method == "HEAD":
             answer.parser, answer.has_ended = httptools.HttpResponseParser(answer), True  # the other waits for a body
         return answer.status, answer.fields
+
+    def upgrade(self, target: str, protocol: str) -> None:
+        """Switch the socket to a protocol in which the client speaks first, or raise ConnectionError."""
+        self.is_reusable = False
+        head = f"GET {target} HTTP/1.1\r\n{self._own_fields}Connection: Upgrade\r\nUpgrade: {protocol}\r\n"
+        self._send(head.encode("latin-1"), None)
+        response = b""
+        while b"\r\n\r\n" not in response and len(response) <= REQUEST_HEAD_SIZE_BYTES_MAX:
+            data = self.socket.recv(STREAM_CHUNK_SIZE_BYTES)
+            if not data:
+                raise ConnectionError("the connection was closed")
+            response += data
+        if not response.startswith(b"HTTP/1.1 101"):
+            status_line = response.partition(b"\r\n")[0][:80].decode("latin-1")
+            raise ConnectionError(f"the upgrade got '{status_line}'. A proxy must pass on Upgrade and Connection.")
 
     def pieces(self) -> Iterator[bytes]:
         """The body of the answer, as it arrives."""

@@ -16,7 +16,7 @@ import os
 import socket
 import ssl
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, TypeVar, cast
@@ -85,6 +85,8 @@ class ClientTls:
     # A node also takes a peer that no authority vouches for, if it knows that very certificate.
     unchecked: ssl.SSLContext | None = None
     is_node: Callable[[bytes], bool] | None = None
+    # The API token that a client sends with each request. Being a part of this, it never goes out without TLS.
+    token: str = field(default="", repr=False)
 
 
 def only_nodes(tls: ClientTls | None) -> ClientTls | None:
