@@ -12,8 +12,9 @@ import { WithCommands } from "./parts/Backquoted";
 import { History } from "./parts/performing";
 import { link, route } from "./route";
 import { Search } from "./Search";
+import { SignOut } from "./SignIn";
 import { databasePath, refresh, urlOf, useAnswer } from "./server";
-import { caller, health, isEmbedded, may, nodeTag, remember, theme } from "./session";
+import { caller, hasToken, health, isEmbedded, may, nodeTag, remember, theme } from "./session";
 
 const ICON_COLOURS = ["#14532d", "#17539c", "#8d3f9e", "#9a3410", "#0e6470"];
 
@@ -122,9 +123,11 @@ export function Foot({ version }: { version?: string }) {
       {node && Object.entries(links).map(([title, path]) => <a href={urlOf(path)}>{title}</a>)}
       {caller.value && (
         <span>
-          Certificate <bdi>{caller.value.Name}</bdi>, valid until {caller.value.NotAfter.slice(0, 10)}
+          {hasToken() ? "Token" : "Certificate"} <bdi>{caller.value.Name}</bdi>
+          {caller.value.NotAfter && `, valid until ${caller.value.NotAfter.slice(0, 10)}`}
         </span>
       )}
+      {hasToken() && <SignOut />}
       <select aria-label="Theme" value={theme.value} onChange={(event) => (theme.value = event.currentTarget.value)}>
         <option value="system">System theme</option>
         <option value="light">Light</option>

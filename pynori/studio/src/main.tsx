@@ -12,6 +12,7 @@ import { Empty, Heading, KnownCollections, lazy, Pending, Problem, Reload } from
 import { Notices } from "./parts/performing";
 import { route } from "./route";
 import { Sidebar } from "./Sidebar";
+import { SignInAgain, SignInPage } from "./SignIn";
 import {
   type Answer,
   ask,
@@ -19,11 +20,13 @@ import {
   type Collections,
   type Database,
   databasePath,
+  needsSignIn,
   pathOf,
   refreshes,
   useAnswer,
 } from "./server";
-import { type Caller, caller, isEmbedded, may } from "./session";
+import { type Caller, caller, credential, isEmbedded, may } from "./session";
+import { hasUnsavedWork } from "./unsaved";
 
 const POLL_MS = 3_000;
 const ALERTS_POLL_MS = 10_000; // on pages that only count the alerts
@@ -48,7 +51,9 @@ function Content({ entry, database, state }: { entry?: PageEntry; database: stri
         <Reload />
       </>
     );
-  if (entry && may(entry.needs) && (database || !isOfDatabase(entry))) {
+  // Typed work also outlasts a sign-in with a token that lacks the page's permission.
+  const isKept = wasServed.current && hasUnsavedWork();
+  if (entry && (may(entry.needs) || isKept) && (database || !isOfDatabase(entry))) {
     const Page = COMPONENTS.get(entry)!;
     wasServed.current ||= !needsInstance(entry) || Boolean(state.value && isServed(state.value));
     return wasServed.current ? (
@@ -64,7 +69,7 @@ function Content({ entry, database, state }: { entry?: PageEntry; database: stri
       ? "There is no page at this address"
       : isEmbedded.value
         ? "This page needs a server"
-        : "Your certificate does not allow this page";
+        : `Your ${credential()} does not allow this page`;
   return (
     <>
       <Heading title="Not available" />
@@ -113,6 +118,7 @@ function Studio({ version }: { version?: string }) {
                 The server does not respond. This page may be out of date, and is refreshed when the server is back.
               </p>
             )}
+            {needsSignIn.value && <SignInAgain />}
             <Content key={`${page} ${database}`} entry={entry} database={database} state={state} />
           </main>
         </div>
@@ -123,7 +129,7 @@ function Studio({ version }: { version?: string }) {
   );
 }
 
-/** Asks the server which certificate the browser has presented, and stores it in `caller`. */
+/** Asks the server which certificate or token the browser has presented, and stores it in `caller`. */
 async function identify() {
   const { value } = await ask<Caller | null>({ path: "certificates/whoami" });
   if (value?.SecurityClearance) caller.value = value;
@@ -142,12 +148,17 @@ async function start() {
       : [])
     askEarly(call);
   COMPONENTS.get(entryNow()!)?.preload();
+  const root = document.getElementById("studio")!;
+  const stopOffering = effect(() => {
+    if (needsSignIn.value) render(<SignInPage />, root);
+  });
   const [build] = await Promise.all([
     ask<{ PynoriVersion: string; IsEmbedded?: boolean }>({ path: "build/version" }),
     identify(),
   ]);
+  stopOffering();
   isEmbedded.value = Boolean(build.value?.IsEmbedded);
-  render(<Studio version={build.value?.PynoriVersion} />, document.getElementById("studio")!);
+  render(<Studio version={build.value?.PynoriVersion} />, root);
   // Permissions may change, so they are read again after every refresh. Calling `refreshes` subscribes to those.
   effect(() => {
     if (refreshes() && location.protocol === "https:") identify();

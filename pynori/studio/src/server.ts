@@ -52,10 +52,16 @@ export interface Collections {
 export const POLL_MS = 2_000;
 
 const UNREACHABLE = "The server does not respond.";
+const SIGNED_OUT = { status: 401, error: "You are signed out, and nothing was changed. Sign in, then try again." };
+const UNAUTHENTICATED_CODES = ["unauthenticated", "too_many_failures"]; // a proxy may send a 401 of its own
 const GATEWAY_STATUSES = [502, 503, 504]; // of a proxy, if they come without a message
 
 /** Counts the requests that got no response. */
 export const failedRequests = signal(0);
+/** The server wants a token, or another one. */
+export const needsSignIn = signal(false);
+/** Counts the calls other than GET that failed for that reason. */
+export const signedOutFailures = signal(0);
 const round = signal(0);
 
 /** Makes every `useAnswer` on the page send its call again. */
@@ -94,8 +100,37 @@ async function readBody(response: Response, as: Call["as"]): Promise<unknown> {
   return as === "text" ? text : !text ? null : as === "exact" ? parse(text) : parseStatistics(text);
 }
 
-/** Sends a call. It never rejects: a failure becomes the `error` of the result. An empty JSON body gives null. */
+/** Waits until the user has signed in, or until `abort`. */
+function untilSignedIn(abort?: AbortSignal): Promise<void> {
+  return new Promise((resolve) => {
+    const stopWatching = needsSignIn.subscribe((isNeeded) => isNeeded || finish());
+    abort?.addEventListener("abort", finish, { once: true });
+    function finish() {
+      stopWatching();
+      resolve();
+    }
+  });
+}
+
+/**
+ * Sends a call. It never rejects: a failure becomes the `error` of the result. An empty JSON body gives null.
+ * While the user is signed out, a GET waits for the sign-in, so that the page stays as it is. Any other call fails.
+ */
 export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answer<Value>> {
+  for (;;) {
+    if (!needsSignIn.peek()) {
+      const answer = await askOnce<Value>(call, abort);
+      if (!UNAUTHENTICATED_CODES.includes(answer.headers?.get("Pynori-Error") ?? "")) return answer;
+      needsSignIn.value = true;
+    }
+    if (methodOf(call) !== "GET") signedOutFailures.value++;
+    else if (!abort?.aborted) await untilSignedIn(abort);
+    if (needsSignIn.peek()) return SIGNED_OUT;
+  }
+}
+
+/** Sends a call like `ask`, whether or not the user is signed in. */
+export async function askOnce<Value>(call: Call, abort?: AbortSignal): Promise<Answer<Value>> {
   let status: number | undefined;
   function gone() {
     if (!abort?.aborted) failedRequests.value++;
@@ -146,9 +181,10 @@ export function useAnswer<Value>(call: Call | undefined, everyMs?: number, versi
         early.delete(key);
         const answer = await (sent ?? ask<Value>(call!, controller.signal));
         if (controller.signal.aborted) return;
+        const keepsValue = answer.isUnreachable || answer === SIGNED_OUT;
         setLast((before) => ({
           key,
-          answer: answer.isUnreachable && before?.key === key ? { ...before.answer, ...answer } : answer,
+          answer: keepsValue && before?.key === key ? { ...before.answer, ...answer } : answer,
         }));
       }
       if (everyMs) timer = setTimeout(poll, everyMs, false);

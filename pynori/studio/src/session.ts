@@ -2,12 +2,13 @@
 import { computed, signal } from "@preact/signals";
 import { route } from "./route";
 
-/** The certificate that the browser shows to a secured server. */
+/** The certificate that the browser shows to a secured server, or the token with which the user has signed in. */
 export interface Caller {
   Name: string;
-  Thumbprint: string;
+  Thumbprint?: string;
+  TokenId?: string;
   SecurityClearance: string;
-  NotAfter: string;
+  NotAfter: string | null;
   Permissions?: Record<string, string>;
 }
 
@@ -28,7 +29,12 @@ export const health = signal<Health | undefined>(undefined);
 export const isEmbedded = signal(false);
 export const nodeTag = computed(() => health.value?.node_tag);
 
-/** Tells whether the user's certificate is limited to the databases that it lists. */
+export const hasToken = () => Boolean(caller.value?.TokenId);
+
+/** Returns the word for what identifies the user. */
+export const credential = () => (hasToken() ? "token" : "certificate");
+
+/** Tells whether the user is limited to the databases that the certificate or token lists. */
 export const isTenant = () => caller.value?.SecurityClearance === "ValidUser";
 
 /**

@@ -1,5 +1,6 @@
 // The buttons that copy a request as a curl command or as a Python program.
 import { bodyOf, type Call, methodOf, urlOf } from "../server";
+import { hasToken } from "../session";
 import { asCurl } from "../snippets/curl";
 import { asPython } from "../snippets/python";
 import type { CopiedRequest } from "../snippets/request";
@@ -18,7 +19,8 @@ export function CopyRequest({ call: given, output, program }: Props) {
   function written(write: (request: CopiedRequest) => string): string | undefined {
     const call = typeof given === "function" ? given() : given;
     if (!call) return undefined;
-    return write({ method: methodOf(call), url: urlOf(call.path), headers: call.headers, body: bodyOf(call), output });
+    const request = { method: methodOf(call), url: urlOf(call.path), headers: call.headers, body: bodyOf(call) };
+    return write({ ...request, output, usesToken: hasToken() });
   }
   return (
     <span class="joined">

@@ -1,5 +1,5 @@
 // Writes a request as a curl command for a POSIX shell. See request.ts for the characters that it may contain.
-import { AUTHORITY, CERTIFICATE, type CopiedRequest, fileNameOf, isSecured, piecesOf } from "./request";
+import { AUTHORITY, CERTIFICATE, type CopiedRequest, fileNameOf, isSecured, piecesOf, TOKEN_VARIABLE } from "./request";
 
 // A terminal takes lines of at least 1,024 bytes, and the escape of one code point has up to 20.
 const PIECE_LENGTH_MAX = 48;
@@ -10,6 +10,11 @@ const UNPRINTABLE = /[^\n -~]+/gu;
 const CREDENTIALS = [
   `--cert "\${${CERTIFICATE.variable}:-${CERTIFICATE.otherwise}}"`,
   `--cacert "\${${AUTHORITY.variable}:-${AUTHORITY.otherwise}}"`,
+];
+// A proxy usually has a public certificate, so the authority is optional. zsh would not split one expansion into two words.
+const TOKEN_CREDENTIALS = [
+  `-H "Authorization: Bearer $${TOKEN_VARIABLE}"`,
+  `\${${AUTHORITY.variable}:+--cacert} \${${AUTHORITY.variable}:+"$${AUTHORITY.variable}"}`,
 ];
 
 const singleQuoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
@@ -64,9 +69,9 @@ function formArguments(form: FormData): string[] {
   });
 }
 
-export function asCurl({ method, url, headers = {}, body, output }: CopiedRequest): string {
+export function asCurl({ method, url, headers = {}, body, output, usesToken }: CopiedRequest): string {
   const lines = [`curl${method === "GET" ? "" : ` -X ${method}`} ${shellWord(url)}`];
-  if (isSecured(url)) lines.push(...CREDENTIALS);
+  if (isSecured(url)) lines.push(...(usesToken ? TOKEN_CREDENTIALS : CREDENTIALS));
   for (const [name, value] of Object.entries(headers)) lines.push(`-H ${shellWord(`${name}: ${value}`)}`);
   if (output) lines.push(`--fail -o ${shellWord(output)}`);
   let pipe = "";

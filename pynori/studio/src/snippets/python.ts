@@ -1,10 +1,17 @@
 // Writes a request, or a query, as a Python program. See request.ts for the characters that it may contain.
 // No program has an indented block, so it can also be pasted into the interactive interpreter.
-import { AUTHORITY, CERTIFICATE, type CopiedRequest, fileNameOf, isSecured, piecesOf } from "./request";
+import { AUTHORITY, CERTIFICATE, type CopiedRequest, fileNameOf, isSecured, piecesOf, TOKEN_VARIABLE } from "./request";
 
 const PIECE_LENGTH_MAX = 96; // the escape of one code point has up to 10 bytes
 const SHORT_ESCAPES: Record<string, string> = { "\n": "\\n", "\t": "\\t", "\r": "\\r", "\\": "\\\\" };
 const BOUNDARY = "pynori-form-boundary";
+const CERTIFICATE_CONTEXT = [
+  `authority = os.environ.get("${AUTHORITY.variable}", "${AUTHORITY.otherwise}")`,
+  "context = ssl.create_default_context(cafile=authority)",
+  `context.load_cert_chain(os.environ.get("${CERTIFICATE.variable}", "${CERTIFICATE.otherwise}"))`,
+];
+const TOKEN_CONTEXT = [`context = ssl.create_default_context(cafile=os.environ.get("${AUTHORITY.variable}"))`];
+const TOKEN_HEADER = `"Authorization": "Bearer " + os.environ["${TOKEN_VARIABLE}"]`;
 
 function escapeCodePoint(character: string): string {
   const digits = character.codePointAt(0)!.toString(16);
@@ -43,19 +50,15 @@ function contentOf(body: string | Blob | FormData): string {
 }
 
 /** Writes a program that sends the request with the standard library, and prints or saves the response. */
-export function asPython({ method, url, headers = {}, body, output }: CopiedRequest): string {
+export function asPython({ method, url, headers = {}, body, output, usesToken }: CopiedRequest): string {
   const { hostname, port, pathname, search } = new URL(url);
   const address = `${pythonString(hostname.replace(/[[\]]/g, ""))}, ${port || (isSecured(url) ? 443 : 80)}`;
   const modules = ["http.client"];
   const lines: string[] = [];
   if (isSecured(url)) {
     modules.push("os", "ssl");
-    lines.push(
-      `authority = os.environ.get("${AUTHORITY.variable}", "${AUTHORITY.otherwise}")`,
-      "context = ssl.create_default_context(cafile=authority)",
-      `context.load_cert_chain(os.environ.get("${CERTIFICATE.variable}", "${CERTIFICATE.otherwise}"))`,
-      `connection = http.client.HTTPSConnection(${address}, context=context)`,
-    );
+    lines.push(...(usesToken ? TOKEN_CONTEXT : CERTIFICATE_CONTEXT));
+    lines.push(`connection = http.client.HTTPSConnection(${address}, context=context)`);
   } else {
     lines.push(`connection = http.client.HTTPConnection(${address})`);
   }
@@ -67,8 +70,10 @@ export function asPython({ method, url, headers = {}, body, output }: CopiedRequ
     lines.push(`body = ${contentOf(body)}`);
     values.push("body");
   }
-  if (fields.length) {
-    lines.push(`headers = {${fields.map((field) => field.map(pythonString).join(": ")).join(", ")}}`);
+  const entries = fields.map((field) => field.map(pythonString).join(": "));
+  if (usesToken && isSecured(url)) entries.push(TOKEN_HEADER);
+  if (entries.length) {
+    lines.push(`headers = {${entries.join(", ")}}`);
     values.push("headers=headers");
   }
   lines.push(`connection.request(${values.join(", ")})`, "response = connection.getresponse()");

@@ -12,12 +12,15 @@ export interface CopiedRequest {
   body?: string | Blob | FormData;
   /** The file into which the response is written. */
   output?: string;
+  /** The request is authenticated by the token in `TOKEN_VARIABLE`, not by a certificate. */
+  usesToken?: boolean;
 }
 
 // The files for a secured server are named by the variables that the command line and `pynori.open` read. Without
 // those, they are the ones that `pynori certificate create certificates` writes.
 export const CERTIFICATE = { variable: "PYNORI_CLIENT_CERTIFICATE", otherwise: "certificates/admin.pem" };
 export const AUTHORITY = { variable: "PYNORI_CLIENT_AUTHORITY", otherwise: "certificates/authority.crt" };
+export const TOKEN_VARIABLE = "PYNORI_CLIENT_TOKEN";
 
 export const isSecured = (url: string) => url.startsWith("https:");
 

@@ -1,80 +1,28 @@
 // Client certificates: their rights and their expiry; generate, upload, edit and delete them.
 import { useState } from "preact/hooks";
 import { dateOf } from "../../format";
-import { checkbox, joinList, parseCount, splitList } from "../../formValues";
+import { checkbox } from "../../formValues";
 import { Action } from "../../parts/Action";
 import { download, Empty, Moment } from "../../parts/basics";
 import { DefinitionFields } from "../../parts/DefinitionForm";
 import { Dialog } from "../../parts/Dialog";
 import { Badge, Loaded } from "../../parts/display";
-import type { FieldSpec, Values } from "../../parts/Field";
+import type { Values } from "../../parts/Field";
 import { List } from "../../parts/List";
 import { pathOf, post, useAnswer } from "../../server";
 import { caller, may } from "../../session";
+import { DAY_MS, expirationOf, type Rights, RightsCell, rightsFields, rightsOf } from "./rights";
 
-const DAY_MS = 86_400_000;
 const EXPIRY_WARNING_DAYS = 30;
-const ACCESSES = {
-  Read: "Databases to read",
-  ReadWrite: "Databases to read and write",
-  Admin: "Databases to administer",
-};
-const CLEARANCES: Record<string, string> = {
-  ValidUser: "User",
-  Operator: "Operator",
-  ClusterAdmin: "Cluster administrator",
-  ClusterNode: "Cluster node",
-};
-
-interface Rights {
-  Name: string;
-  SecurityClearance: string;
-  Permissions: Record<string, string>;
-  Disabled?: boolean;
-}
 
 interface Certificate extends Rights {
   Thumbprint: string;
   NotAfter: string;
 }
 
-/** Returns the form fields for a certificate's name, its clearance and the databases that it may access. */
-function rightsFields(stored?: Rights): FieldSpec[] {
-  // Only a cluster administrator may grant that clearance. The clearance of a cluster node is never offered.
-  const offered = Object.entries(CLEARANCES).slice(0, may("clusterAdmin") ? 3 : 2);
-  const held = (access: string) =>
-    joinList(
-      Object.entries(stored?.Permissions ?? {})
-        .filter(([, granted]) => granted === access)
-        .map(([name]) => name),
-    );
-  return [
-    { name: "Name", label: "Name", value: stored?.Name, required: true },
-    {
-      name: "SecurityClearance",
-      label: "Clearance",
-      value: stored?.SecurityClearance,
-      options: offered,
-      hint: "A user has only the databases below, separated by commas. @kv is the key-value service.",
-    },
-    ...Object.entries(ACCESSES).map(([name, label]) => ({ name, label, value: held(name) })),
-  ];
-}
-
-/** Converts the values of `rightsFields` to the fields of a request. */
-const rightsOf = (values: Values) => ({
-  Name: values.Name.trim(),
-  SecurityClearance: values.SecurityClearance,
-  Permissions: Object.fromEntries(
-    Object.keys(ACCESSES).flatMap((access) => splitList(values[access]).map((name) => [name, access])),
-  ),
-});
-
 /** Builds the request that generates a certificate. The response is a ZIP file. */
 function generate(values: Values) {
-  const days = parseCount("The number of days", values.days);
-  if (days && days > 36_500) throw new Error("A certificate can be valid for at most 36,500 days.");
-  const NotAfter = days ? new Date(Date.now() + days * DAY_MS).toISOString() : null;
+  const NotAfter = expirationOf(values.days);
   return {
     ...post("admin/certificates", { ...rightsOf(values), NotAfter, Password: values.Password || null }),
     as: "blob" as const,
@@ -199,16 +147,7 @@ export function Certificates() {
                 {
                   title: "Rights",
                   kind: "wrap",
-                  cell: (certificate) => (
-                    <>
-                      {CLEARANCES[certificate.SecurityClearance]}
-                      <small>
-                        {Object.entries(certificate.Permissions)
-                          .map((pair) => pair.join(": "))
-                          .join(", ")}
-                      </small>
-                    </>
-                  ),
+                  cell: (certificate) => <RightsCell rights={certificate} />,
                 },
                 { title: "Expires", sort: (certificate) => certificate.NotAfter, cell: expiry },
                 {

@@ -1,4 +1,4 @@
-// The operation of the nodes: alerts, queries, requests, logs, reports, backups, certificates and settings.
+// The operation of the nodes: alerts, queries, requests, logs, reports, backups, certificates, tokens and settings.
 import type { ComponentType } from "preact";
 import { type Alert, alertSummary } from "../../alerts";
 import { Backquoted, WithCommands } from "../../parts/Backquoted";
@@ -15,6 +15,7 @@ import { Certificates } from "./Certificates";
 import { DismissAlert } from "./DismissAlert";
 import { Logs, Requests, SlowQueries } from "./feeds";
 import { Indexing, RunningQueries, Storage, Threads, useReport } from "./reports";
+import { Tokens } from "./Tokens";
 
 /** Lists the alerts of all nodes, and lets the user dismiss them. */
 function Alerts() {
@@ -165,6 +166,7 @@ const VIEWS = {
   Backups,
   Restore,
   Certificates,
+  Tokens,
   Settings,
 };
 

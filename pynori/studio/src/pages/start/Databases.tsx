@@ -6,7 +6,7 @@ import { Empty, Heading, Moment, Pending } from "../../parts/basics";
 import { useSteady } from "../../parts/steady";
 import { link } from "../../route";
 import { type Database, urlOf, useAnswer } from "../../server";
-import { caller, may } from "../../session";
+import { caller, credential, may } from "../../session";
 import { alertLink } from "../operations/alertPage";
 import { DismissAlert } from "../operations/DismissAlert";
 import { CreateDatabase, DatabaseForFile, LoadSample } from "./creating";
@@ -64,7 +64,7 @@ export function Databases() {
   const alerts = useContext(ActiveAlerts);
   const databases = answer.value?.Databases;
   const names = databases?.map((database) => database.Name) ?? [];
-  const open = `pynori.open("${urlOf(encodeURIComponent(names[0] ?? "Shop"))}"${caller.value ? ', certificate="client.pem"' : ""})`;
+  const open = `pynori.open("${urlOf(encodeURIComponent(names[0] ?? "Shop"))}"${caller.value?.Thumbprint ? ', certificate="client.pem"' : ""})`;
   return (
     <div class="start">
       <Heading title="Databases">
@@ -88,7 +88,7 @@ export function Databases() {
           </p>
         </Empty>
       ) : (
-        <Empty title="This certificate has no database">
+        <Empty title={`This ${credential()} has no database`}>
           <p>An operator can give it access to one.</p>
         </Empty>
       )}

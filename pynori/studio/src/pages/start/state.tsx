@@ -3,7 +3,7 @@ import { Action } from "../../parts/Action";
 import { Empty, Heading, Problem } from "../../parts/basics";
 import { link, route } from "../../route";
 import type { Database } from "../../server";
-import { isTenant } from "../../session";
+import { credential, isTenant } from "../../session";
 
 /** Tells whether this node serves a database. An embedded database reports no state, and is always served. */
 export const isServed = ({ State = "online" }: Database) => ["online", "idle"].includes(State.toLowerCase());
@@ -63,7 +63,7 @@ export function NotServed({ name, database }: { name: string; database?: Databas
     <>
       <Heading title={name} />
       {!database ? (
-        <Empty title={`There is no database ${name}${isTenant() ? " that your certificate may read" : ""}`}>
+        <Empty title={`There is no database ${name}${isTenant() ? ` that your ${credential()} may read` : ""}`}>
           <p>
             <a href="#databases">Show the databases</a>
           </p>

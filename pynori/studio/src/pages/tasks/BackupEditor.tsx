@@ -142,7 +142,7 @@ export function BackupEditor(props: EditorProps) {
     !may("operator") &&
     (stored?.S3Settings || stored?.BackupEncryptionSettings?.EncryptionMode === "UseProvidedKey")
   ) {
-    return <p class="note">This task has keys that your certificate may not read, so only an operator can edit it.</p>;
+    return <p class="note">This task has keys that you may not read, so only an operator can edit it.</p>;
   }
   return (
     <TaskFrame {...props} editing={editing}>
