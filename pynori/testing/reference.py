@@ -15,8 +15,7 @@ INTRODUCTION = """\
 
 <!-- Generated from the docstrings: python -m pynori.testing.reference > docs/python-reference.md -->
 
-Every name on this page is an attribute of `pynori`, and the exceptions are in `pynori.errors`. The
-[Python guide](python.md) explains how they work together.
+These names are attributes of `pynori`, and exceptions are in `pynori.errors`. The [guide](python.md) shows their use.
 """
 # Members that the modules of the API call on each other.
 INTERNAL = {
