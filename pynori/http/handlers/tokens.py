@@ -102,7 +102,7 @@ def describe(server: Server, token: StoredToken) -> dict[str, Any]:
 async def _require_upgraded(server: Server) -> None:
     if not await server.state.supports(levels.LEVEL):
         server.state.require_upgraded("tokens", levels.LEVEL)
-        raise OperationFailed("every node must support tokens, but a node has not told its version. Start all nodes.")
+        raise OperationFailed("every node must support tokens, but a node is down or runs an older version")
 
 
 async def _wait_for_nodes(server: Server, index: int) -> list[str]:
