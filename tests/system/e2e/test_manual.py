@@ -83,6 +83,7 @@ def test_the_examples_about_the_sample_work(serve, tmp_path: Path) -> None:
         "security",
         "tenants",
         "tls",
+        "tokens",
     ],
 )
 def test_the_examples_of_a_page_work(tmp_path: Path, name: str) -> None:
