@@ -44,6 +44,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "salvage": ("salvage", "Recover the documents of a database that does not open."),
     "inspect": ("inspect", "Print the contents of a closed database's files."),
     "audit": ("audit", "Verify the audit log of a server."),
+    "launcher": ("launcher", "Let RavenDB's embedded packages and test drivers start Pynori."),
     "routes": ("routes", "List the HTTP routes."),
     "options": ("options", "List the settings of the server."),
     "version": ("version", "Print the versions of Pynori, the protocol and Python."),

@@ -25,6 +25,7 @@ import pynori
 from pynori import limits
 from pynori.cli import exit_codes
 from pynori.cli.options import options_text
+from pynori.cli.parent import watch_parent
 from pynori.cli.terminal import end, show
 from pynori.config import Loaded, Settings, load
 from pynori.errors import BadSetting, CannotStart, PynoriError
@@ -138,7 +139,7 @@ async def _serve(loaded: Loaded) -> None:
             server.announce(str(listener.address), tcp_url)
             rpc = await _listen_for_rpc(listener, listeners)
             if settings.parent_process_id is not None:
-                server.tasks.start("parent process monitor", _watch_parent(settings.parent_process_id, stopping))
+                server.tasks.start("parent process monitor", watch_parent(settings.parent_process_id, stopping))
             async with _probes(listener, settings.health_url) as probe_url:
                 _greet(settings, server.url, server.node_tag, server.databases.names(), probe_url, rpc)
                 await stopping.wait()
@@ -280,19 +281,6 @@ def _watch_signals() -> asyncio.Event:
     loop.add_signal_handler(signal.SIGINT, interrupted)
     loop.add_signal_handler(signal.SIGTERM, stopping.set)
     return stopping
-
-
-async def _watch_parent(process_id: int, stopping: asyncio.Event) -> None:
-    """Set `stopping` when the process has ended."""
-    while not stopping.is_set():
-        try:
-            os.kill(process_id, 0)
-        except ProcessLookupError:
-            log.info("serve", f"process {process_id} has ended")
-            stopping.set()
-        except PermissionError:
-            pass  # another user's process; it lives
-        await asyncio.sleep(limits.PARENT_WATCH_MS / 1_000.0)
 
 
 @contextlib.contextmanager

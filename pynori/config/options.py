@@ -584,7 +584,7 @@ OPTIONS: tuple[Option, ...] = (
         "parent_process_id",
         _integer(1, 2**31 - 1),
         ("Embedded.ParentProcessId",),
-        "The server stops when the process with this id has exited.",
+        "The server stops when the process with this id has exited, or writes `shutdown no-confirmation` to its input.",
     ),
     Option(
         "Databases.QueryTimeoutInSec",

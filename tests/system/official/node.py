@@ -33,15 +33,15 @@ def node_modules(request: pytest.FixtureRequest) -> Path:
     return modules
 
 
-def install_client(folder: Path) -> Path:
-    """Install the client below a folder unless it is there already, and return the node_modules folder."""
+def install_client(folder: Path, package: str = CLIENT) -> Path:
+    """Install a package below a folder unless it is there already, and return the node_modules folder."""
     if shutil.which("npm") is None:
         pytest.fail(f"npm is not installed, and PYNORI_NODE_MODULES names no folder that holds {CLIENT}")
     modules = folder / "node_modules"
     with (folder / "lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)  # the processes of a parallel run share the folder
-        if not (modules / "ravendb" / "package.json").is_file():
-            command = ["npm", "install", "--prefix", str(folder), "--no-save", "--silent", CLIENT]
+        if not (modules / package.partition("@")[0] / "package.json").is_file():
+            command = ["npm", "install", "--prefix", str(folder), "--no-save", "--silent", package]
             result = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_SECONDS_MAX)
             if result.returncode != 0:
                 pytest.fail(f"{' '.join(command)} failed:\n{result.stderr}")
