@@ -100,6 +100,14 @@ def test_a_folder_that_cannot_be_used_is_named(tmp_path: Path) -> None:
         assert code == 78 and f"in use by process {process.pid}" in talk
 
 
+def test_a_directory_of_ravendb_is_refused_and_left_alone(tmp_path: Path) -> None:
+    (tmp_path / "System").mkdir()
+    (tmp_path / "System" / "Raven.voron").touch()
+    code, talk = failing("--data-dir", str(tmp_path))
+    assert code == 78 and "holds RavenDB's files" in talk
+    assert os.listdir(tmp_path) == ["System"]
+
+
 def test_it_ends_with_its_parent(tmp_path: Path) -> None:
     """Given a process to watch, the server ends by itself soon after that process."""
     parent = subprocess.Popen([sys.executable, "-c", "input()"], stdin=subprocess.PIPE)

@@ -39,6 +39,7 @@ class DataDirectory:
     def acquire(cls, path: Path) -> DataDirectory:
         """Make the directory if it is not there, and lock it. Raises: CannotStart, with the folder and the reason."""
         try:
+            _refuse_ravendb(path)
             path.mkdir(parents=True, exist_ok=True)
             lock = os.open(path / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         except OSError as error:
@@ -88,6 +89,15 @@ def _hold(path: Path, lock: int) -> None:
         raise CannotStart(f"data directory {path} is in use by {holder}") from None
     os.ftruncate(lock, 0)
     os.pwrite(lock, f"process {os.getpid()}\n".encode(), 0)
+
+
+def _refuse_ravendb(path: Path) -> None:
+    """Raise CannotStart for a directory of RavenDB, before anything is written into it."""
+    if (path / "System" / "Raven.voron").exists() and not (path / "System" / "data.pynori").exists():
+        raise CannotStart(
+            f"data directory {path} holds RavenDB's files, which Pynori cannot read. Use an empty directory, and "
+            "import a dump from RavenDB."
+        )
 
 
 def _check_format(path: Path) -> None:
