@@ -61,6 +61,15 @@ def parse_text(text: str) -> Query:
     return Parser(text).query()
 
 
+def syntax_error(text: str) -> str | None:
+    """Return the message with which `parse` refuses a text, or None."""
+    try:
+        parse_text(text)
+    except InvalidQuery as error:
+        return error.message
+    return None
+
+
 def require_readable(text: str) -> None:
     """Raise InvalidQuery for a text that is too long, or is not valid Unicode."""
     try:

@@ -227,6 +227,21 @@ def test_a_resolution_of_other_versions_is_refused(run, open_api) -> None:
     run(main())
 
 
+def test_of_simultaneous_resolutions_one_wins(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await conflict(api, 10)
+            for number in range(1, 11):
+                target = f"{CONFLICTS.replace('/db/', '/copy/')}?docId=users/{number}"
+                for version in (await done(api, "GET", target))["Results"]:
+                    target += f"&changeVector={quote(version['ChangeVector'])}"
+                calls = [api.call(method, target, {"By": method}) for method in ("PUT", "DELETE", "PUT")]
+                statuses = [response.status for response in await asyncio.gather(*calls)]
+                assert statuses.count(412) == 2, statuses
+
+    run(main())
+
+
 def test_an_included_document_in_conflict_says_so(run, open_api) -> None:
     """A query that includes a document in conflict answers, with its id and that it is in conflict."""
 

@@ -105,6 +105,58 @@ def test_a_revert_names_what_it_removes_and_keeps_the_present_version(page, data
     assert kept["@counters-snapshot"] == {"likes": 1, "views": 7}
 
 
+def test_a_revert_warns_of_what_no_revision_will_keep(page, database):
+    """A warning appears exactly when the server does lose the present version."""
+    for count, is_kept in ((2, True), (1, False)):
+        id = f"c/{count}"
+        database.ask("POST", "admin/revisions/config", {"Default": {}})
+        for name in ("old", "present"):
+            database.ask("PUT", f"docs?id={id}", note(Name=name))
+        for _ in range(2):  # only the first increment makes a revision
+            operations = [{"Type": "Increment", "CounterName": "views", "Delta": 1}]
+            database.ask("POST", "counters", {"Documents": [{"DocumentId": id, "Operations": operations}]})
+        database.ask("POST", "admin/revisions/config", {"Default": {"MinimumRevisionsToKeep": count}})
+        database.open("edit", id=id, view="Revisions")
+        expect(page.get_by_role("heading", name=id)).to_be_visible()
+        page.get_by_role("button", name="Revert").last.click()
+        warning = "No revision has the present value of these counters: views" if is_kept else "This cannot be undone"
+        expect(page.get_by_role("dialog")).to_contain_text(warning)
+        confirm(page, "Revert")
+        names = [revision["Name"] for revision in database.ask("GET", f"revisions?id={id}")["Results"]]
+        assert ("present" in names) == is_kept
+
+
+def test_a_retention_that_is_switched_off_deletes_nothing(page, database, tmp_path):
+    """The task begins with a policy that is enabled but keeps everything, as the command line creates it."""
+    backup = {"Name": "nightly", "FullBackupFrequency": "0 2 * * *", "LocalSettings": {"FolderPath": str(tmp_path)}}
+    backup |= {"Disabled": True, "RetentionPolicy": {"Disabled": False}}
+    root = "/admin/configuration/server-wide/backup"
+    id = database.scenario.ask(1, "PUT", root, backup)["RaftCommandIndex"]
+    visit(page, database.scenario.url(1), "server", view="Backups", task=id)
+    fill(page, Keep_backups_for="1d")
+    page.get_by_label("Delete old backups").uncheck()
+    database.scenario.ask(1, "PUT", root, backup | {"TaskId": id, "FullBackupFrequency": "0 3 * * *"})
+    press(page, "Merge both changes")
+    press(page, "Save")
+    expect_notice(page, "The task was saved")
+    saved = database.scenario.ask(1, "GET", f"/admin/definition?kind=backup&name={id}")["Definition"]
+    database.scenario.ask(1, "DELETE", "/admin/configuration/server-wide/task?name=nightly")
+    assert saved["RetentionPolicy"]["Disabled"]
+    assert saved["FullBackupFrequency"] == "0 3 * * *"
+
+
+def test_conflict_rules_keep_a_script_that_was_added_meanwhile(page, database):
+    database.open("conflicts", view="Rules")
+    page.get_by_label("Otherwise the latest version wins").check()
+    scripts = {"Notes": {"Script": "return docs[0]"}}
+    solver = f"/admin/replication/conflicts/solver?name={database.name}"
+    database.scenario.ask(1, "POST", solver, {"ResolveByCollection": scripts})
+    press(page, "Save the rules")
+    expect_notice(page, "The rules are saved")
+    saved = database.stored("conflict-solver")
+    assert (saved["ResolveToLatest"], saved["ResolveByCollection"]) == (True, scripts)
+
+
 def test_a_new_rule_keeps_one_that_was_added_meanwhile(page, database):
     """The page is kept from hearing of the other rule until the save is refused, as if it came a moment before."""
     database.ask("PUT", "docs?id=a", note())
@@ -262,11 +314,13 @@ def test_a_compare_exchange_value_keeps_its_text_and_shows_a_concurrent_change(p
     index = database.ask("PUT", "cmpxchg?key=k&index=0", {"Object": value})["Index"]
     database.open("cmpxchg")
     press(page, "Edit")
-    database.ask("PUT", f"cmpxchg?key=k&index={index}", {"Object": "theirs"})
-    expect(clash(page)).to_contain_text("theirs")
+    database.ask("PUT", f"cmpxchg?key=k&index={index}", {"Object": "theirs", "@metadata": {"owner": "Ada"}})
+    expect(clash(page)).to_contain_text("owner")
     press(page, "Keep mine")
     confirm(page, "Save")
-    assert json.dumps(database.ask("GET", "cmpxchg?key=k")["Results"][0]["Value"]["Object"]) == json.dumps(value)
+    assert json.dumps(database.ask("GET", "cmpxchg?key=k")["Results"][0]["Value"]) == json.dumps(
+        {"Object": value, "@metadata": {"owner": "Ada"}}
+    )
 
 
 def test_a_merge_outlasts_the_resolution_of_its_conflict(page, database):

@@ -28,7 +28,7 @@ cdef int check_expected(Writer* writer, const Command* command, Subject* subject
     if expected == EXPECT_ANY:
         return OK
     if unlikely(subject.conflicted):
-        return refuse_conflict(writer, subject, failure)
+        return check_conflict(writer, command, subject, failure)
     if expected == EXPECT_NONE and not subject.exists:
         return OK
     if subject.exists:
@@ -67,6 +67,20 @@ cdef int refuse_conflict(Writer* writer, Subject* subject, CommandFailure* failu
     error_set(&failure.detail, E_CONFLICT, b"the document is in conflict")
     failure.detail.offset = subject.entry.row_id
     return failure_vector(failure, current, count)
+
+
+cdef int check_conflict(Writer* writer, const Command* command, Subject* subject,
+                        CommandFailure* failure) noexcept nogil:
+    """A command that expects the union of the versions' change vectors has seen them all, and may proceed."""
+    cdef uint8_t expected = command.header.expected
+    cdef VectorEntry current[VECTOR_ENTRIES_MAX]
+    cdef int count = subject_vector(writer, subject, current, 0)
+    if count < 0:
+        return -count
+    if expected != EXPECT_NONE and expected != EXPECT_NEVER and vector_compare(
+            current, count, command.expected, command.header.expected_count) == VECTOR_EQUAL:
+        return OK
+    return refuse_conflict(writer, subject, failure)
 
 
 cdef int check_collection(Writer* writer, const Command* command, Subject* subject, uint32_t collection,

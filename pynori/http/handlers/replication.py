@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
+from pynori_core.documents import merge_vectors
 
 from pynori import limits
 from pynori.documents.database import Database, Version
 from pynori.documents.kinds import Kind
-from pynori.errors import InvalidArgument, PreconditionFailed
+from pynori.errors import ConcurrencyError, DocumentConflict, InvalidArgument, PreconditionFailed
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
@@ -69,12 +71,17 @@ async def resolve(request: Request) -> Response:
     expected = set(request.texts("changevector"))
     if not expected:
         request.refuse_missing("changeVector")
+    refusal = PreconditionFailed(f"the document '{id[:200]}' does not have these versions in conflict")
     if {version.change_vector for version in database.conflicts(id)} != expected:
-        raise PreconditionFailed(f"the document '{id[:200]}' does not have these versions in conflict")
-    if request.method == "DELETE":
-        await database.delete(id)
-        return Response(204)
-    return put_answer(await store_body(request, database, id, None))
+        raise refusal
+    union = functools.reduce(merge_vectors, expected)  # by which the writer checks the versions again
+    try:
+        if request.method == "DELETE":
+            await database.delete(id, union)
+            return Response(204)
+        return put_answer(await store_body(request, database, id, union))
+    except (ConcurrencyError, DocumentConflict):
+        raise refusal from None
 
 
 def listed(database: Database, skip: int, size: int) -> Iterator[bytes]:

@@ -59,6 +59,13 @@ export function parseTimespan(label: string, given: string): string | null {
   return `${Math.floor(total / 86_400)}.${new Date((total % 86_400) * 1_000).toISOString().slice(11, 19)}`;
 }
 
+/** Converts a duration in the server's form to milliseconds. Anything else gives 0. */
+export function timespanMs(given?: string | null): number {
+  const [, days = 0, hours = 0, minutes = 0, seconds = 0] =
+    /^(?:(\d+)\.)?(\d\d):(\d\d):([\d.]+)$/.exec(given ?? "") ?? [];
+  return (((Number(days) * 24 + Number(hours)) * 60 + Number(minutes)) * 60 + Number(seconds)) * 1_000;
+}
+
 /** The reverse of `parseTimespan`. */
 export function formatTimespan(given?: string | null): string {
   const [, days = "0", ...rest] = /^(?:(\d+)\.)?(\d\d):(\d\d):(\d\d)(?:\.0+)?$/.exec(given ?? "") ?? [];

@@ -22,6 +22,7 @@ const AWKWARD = [
   "back\\slash\\",
   "\\n \\c \\0101 %s",
   "a\n\nb\n",
+  "first\n^first^x",
   "é\n\n",
   "$HOME `id` ; * !!",
   "größe 日本 😀",
@@ -37,7 +38,7 @@ const WRITERS = [
 ] as const;
 
 function assertSafeToPaste(text: string) {
-  assert.doesNotMatch(text, /[^\n -~]/);
+  assert.doesNotMatch(text, /[^\n -~]|^\^/m);
   assert.ok(text.split("\n").every((line) => line.length < 1_024));
 }
 

@@ -20,6 +20,8 @@ export interface DefinitionOptions<Definition, Draft, Stored = Definition> {
   toDraft: (definition?: Definition) => Draft;
   /** May throw an Error, whose message is shown. */
   toDefinition: (draft: Draft, original?: Definition) => Definition;
+  /** Copies into the draft of a merge the choices of the earlier draft that belong to the request, not the definition. */
+  carryOver?: (merged: Draft, earlier: Draft) => Draft;
   /** Builds the request that stores a definition in place of `stored`. It may throw an Error too. */
   call: (definition: Definition, stored: Stored | undefined, draft: Draft) => Call;
 }
@@ -114,7 +116,10 @@ export function useDefinitionDraft<Definition, Draft extends object, Stored = De
     call: () => callFor(stored!),
     send,
     /** Goes on with a definition that merges the draft with what is stored now. */
-    continueWith: (merged: Definition) => setEdited(startFrom(merged)),
+    continueWith(merged: Definition) {
+      const next = startFrom(merged);
+      setEdited({ ...next, draft: options.carryOver?.(next.draft, edit.draft) ?? next.draft });
+    },
     /** Goes on with the draft, which will replace what is stored now. */
     keep: () => setEdited({ ...edit, opened: current, version: stored?.Version ?? null }),
     discard: () => setEdited(undefined),

@@ -17,7 +17,10 @@ const TOKEN_CREDENTIALS = [
   `\${${AUTHORITY.variable}:+--cacert} \${${AUTHORITY.variable}:+"$${AUTHORITY.variable}"}`,
 ];
 
-const singleQuoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
+/** Escapes a text for use between single quotes. Bash would take a line that begins with ^ for a history substitution. */
+const withinQuotes = (text: string) => text.replaceAll("'", "'\\''").replace(/^\^/gm, "''^");
+
+const singleQuoted = (text: string) => `'${withinQuotes(text)}'`;
 
 const isPrintable = (text: string) => text.search(UNPRINTABLE) < 0;
 
@@ -34,7 +37,7 @@ export function shellWord(text: string): string {
   const pieces = piecesOf(text, printable ? PLAIN_LINE_LENGTH_MAX : PIECE_LENGTH_MAX);
   if (printable) {
     const continued = (piece: string, index: number) =>
-      piece.replaceAll("'", "'\\''") + (piece.endsWith("\n") || index === pieces.length - 1 ? "" : "'\\\n'");
+      withinQuotes(piece) + (piece.endsWith("\n") || index === pieces.length - 1 ? "" : "'\\\n'");
     return `'${pieces.map(continued).join("")}'`;
   }
   // A command substitution drops the line feeds at its end, so those stay outside.

@@ -66,13 +66,16 @@ function put(escaped: string, value: string, ttlMs: number | undefined, headers:
 
 const ttlMsOf = ({ ttl }: Values) => (parseCount("The expiration", ttl) ?? 0) * 1_000 || undefined;
 
+const withExpiration = (value: string, entry?: Entry) =>
+  entry?.ttl_ms ? `${value}\n(expires in ${duration(entry.ttl_ms)})` : value;
+
 const OUTDATED = "Nothing was changed, because someone else has changed or deleted the key.";
 
 interface ChangeProps {
   /** The key when the dialog was opened, and as the list has it now. */
   entry: Entry;
   listed?: Entry;
-  /** When the list that had `entry` was loaded, in milliseconds since 1970. */
+  /** When the list was loaded, in milliseconds since 1970. */
   listedAt: number;
   isDeletion: boolean;
   onClose: () => void;
@@ -81,12 +84,12 @@ interface ChangeProps {
 /** Shows the dialog that edits or deletes one key. */
 function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
   const escaped = escapedKey(entry);
-  const [{ expected }, setExpected] = useState<{ expected?: Entry }>({ expected: entry });
-  const fields = valueFields(entry);
+  const [{ expected, seenAt }, setExpected] = useState({ expected: entry as Entry | undefined, seenAt: listedAt });
+  const fields = valueFields({ ...entry, ttl_ms: expected?.ttl_ms });
   function save(values: Values): Call {
     // An expiration that was not edited stays at its time.
-    const keepsExpiration = entry.ttl_ms && values.ttl === valuesOf(fields).ttl;
-    const ttlMs = keepsExpiration ? Math.max(1, listedAt + entry.ttl_ms! - Date.now()) : ttlMsOf(values);
+    const keepsExpiration = expected?.ttl_ms && values.ttl === valuesOf(fields).ttl;
+    const ttlMs = keepsExpiration ? Math.max(1, seenAt + expected.ttl_ms! - Date.now()) : ttlMsOf(values);
     return put(escaped, values.value, ttlMs, expected ? condition(expected) : IS_NEW);
   }
   return (
@@ -111,9 +114,9 @@ function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
             !isSame(listed?.version, expected?.version) && (
               <Clash
                 noun="key"
-                stored={listed && (listed.value ?? "(binary)")}
-                mine={value}
-                onKeep={() => setExpected({ expected: listed })}
+                stored={listed && withExpiration(listed.value ?? "(binary)", listed)}
+                mine={withExpiration(value, expected)}
+                onKeep={() => setExpected({ expected: listed, seenAt: listedAt })}
                 onDiscard={onClose}
               />
             )
@@ -127,7 +130,7 @@ function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
 /** Lists one page of the keys that begin with a prefix. */
 export function Keys() {
   const { prefix = "", after = "" } = route.value.given;
-  const [changed, setChanged] = useState<Pick<ChangeProps, "entry" | "listedAt" | "isDeletion">>();
+  const [changed, setChanged] = useState<Pick<ChangeProps, "entry" | "isDeletion">>();
   // `after` is the last key of the previous page. It is already percent-encoded, so it is checked and added as it is.
   const start = /^[\w%.!~*'()-]+$/.test(after) ? `&start_after=${after}` : "";
   const answer = useAnswer<{ entries: Entry[]; more: boolean }>({
@@ -139,7 +142,7 @@ export function Keys() {
     <>
       {/* A text area would change carriage returns. */}
       {entry.value !== undefined && !entry.value.includes("\r") ? (
-        <button type="button" onClick={() => setChanged({ entry, listedAt, isDeletion: false })}>
+        <button type="button" onClick={() => setChanged({ entry, isDeletion: false })}>
           Edit
         </button>
       ) : (
@@ -147,7 +150,7 @@ export function Keys() {
           Download
         </button>
       )}
-      <button type="button" class="danger" onClick={() => setChanged({ entry, listedAt, isDeletion: true })}>
+      <button type="button" class="danger" onClick={() => setChanged({ entry, isDeletion: true })}>
         Delete
       </button>
     </>
@@ -214,6 +217,7 @@ export function Keys() {
       {changed && (
         <Change
           {...changed}
+          listedAt={listedAt}
           listed={entries?.find((entry) => escapedKey(entry) === escapedKey(changed.entry))}
           onClose={() => setChanged(undefined)}
         />

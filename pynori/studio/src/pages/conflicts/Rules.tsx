@@ -202,7 +202,10 @@ function Fallback({ database, solver }: { database: string; solver: Solver }) {
       <DefinitionFields<Omit<Solver, "ResolveByCollection">, Solver>
         noun="rule"
         source={solverSource(database)}
-        partOf={({ ResolveByCollection: _, ...rules }) => rules}
+        partOf={(stored) => ({
+          AuthoritativeNode: stored.AuthoritativeNode ?? null,
+          ResolveToLatest: stored.ResolveToLatest,
+        })}
         label="Save the rules"
         done="The rules are saved. They also resolve the open conflicts."
         fields={(rules) => [

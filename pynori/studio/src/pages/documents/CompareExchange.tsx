@@ -37,6 +37,9 @@ function entryOf(result: string): Entry {
 
 const expiryOf = (entry: Entry): string => JSON.parse(entry.metadata.get("@expires") ?? "null") ?? "";
 
+const withMetadata = (text: string, { metadata }: Entry) =>
+  metadata.size ? `${text}\n@metadata: ${pretty(objectOf(metadata))}` : text;
+
 /** Returns an error message if the server rejected a change because the value had changed in the meantime. */
 const refusal = ({ Successful, Value }: { Successful: boolean; Value: JsonObject | null }) =>
   !Successful &&
@@ -52,7 +55,7 @@ interface ChangeProps {
 /** Shows the dialog that edits a value and its expiration. */
 function Change({ database, opened, onClose }: ChangeProps) {
   const [text, setText] = useState(pretty(opened.text));
-  const [index, setIndex] = useState(opened.Index); // that a save expects
+  const [replaced, setReplaced] = useState(opened); // the entry that a save expects
   const path = databasePath(database, "cmpxchg", { key: opened.Key });
   const now = useAnswer<string>(opened.Key ? { path, as: "text" } : undefined, POLL_MS);
   const [stored] = useMemo(
@@ -62,23 +65,23 @@ function Change({ database, opened, onClose }: ChangeProps) {
         .filter((entry) => entry.Index > 0),
     [now.value],
   );
-  const hasClash = (Boolean(now.value) || now.status === 404) && (stored?.Index ?? 0) !== index;
+  const hasClash = (Boolean(now.value) || now.status === 404) && (stored?.Index ?? 0) !== replaced.Index;
   const expiry = {
     name: "expires",
     label: "Expires",
     type: "datetime-local",
-    value: toLocalInput(+dateOf(expiryOf(opened))),
+    value: toLocalInput(+dateOf(expiryOf(replaced))),
     hint: "In local time. Empty: never.",
   };
   function call({ key = opened.Key, expires }: Values) {
     const problem = jsonProblem(text);
     if (problem) throw new Error(`The value is not valid JSON (a string needs quotes): ${problem.message}`);
-    const metadata = new Map(opened.metadata);
+    const metadata = new Map(replaced.metadata);
     // An expiration that was not edited keeps its stored text, which is more precise than the input.
     if (expires !== expiry.value) metadata.delete("@expires");
     if (expires !== expiry.value && expires) metadata.set("@expires", JSON.stringify(new Date(expires)));
     const body = `{"Object": ${text}${metadata.size ? `, "@metadata": ${objectOf(metadata)}` : ""}}`;
-    return { method: "PUT", path: databasePath(database, "cmpxchg", { key, index }), body };
+    return { method: "PUT", path: databasePath(database, "cmpxchg", { key, index: replaced.Index }), body };
   }
   return (
     <Dialog title={opened.Key || "New value"} onClose={onClose}>
@@ -94,9 +97,9 @@ function Change({ database, opened, onClose }: ChangeProps) {
         {hasClash && (
           <Clash
             noun="value"
-            stored={stored && pretty(stored.text)}
-            mine={text}
-            onKeep={() => setIndex(stored?.Index ?? 0)}
+            stored={stored && withMetadata(pretty(stored.text), stored)}
+            mine={withMetadata(text, replaced)}
+            onKeep={() => setReplaced(stored ?? { ...replaced, Index: 0 })}
             onDiscard={onClose}
           />
         )}

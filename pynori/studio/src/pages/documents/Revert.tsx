@@ -7,10 +7,13 @@ import { Pending } from "../../parts/basics";
 import { Dialog } from "../../parts/Dialog";
 import { Diff } from "../../parts/Diff";
 import { Form } from "../../parts/Form";
+import { useStoredDefinition } from "../../parts/storedDefinition";
 import { go, linkWithin } from "../../route";
 import { databasePath, POLL_MS, post, useAnswer } from "../../server";
 import { type Carried, carriedBy, effectsOfRevert } from "./carried";
 import type { TabProps } from "./Document";
+import type { Stored } from "./editing";
+import { keeps, type Rules, ruleFor } from "./revisionRules";
 import { editable, resultsOf } from "./stored";
 
 /** One version of a document: what the editor would show, and its attachments and counters. */
@@ -61,12 +64,46 @@ interface Props extends TabProps {
   onClose: () => void;
 }
 
+const collectionOf = (head: JsonObject) => metadata(head, "@collection") || "@empty";
+
+/** Says whether a revision will keep the present version, so that the revert can be undone. */
+function Outlook({ database, id, stored, head, carried }: Props & { stored: Stored; carried: Carried }) {
+  const path = databasePath(database, "revisions", { id, pageSize: 1 });
+  const newest = useAnswer<{ Results: JsonObject[] }>({ path, as: "exact" }, undefined, stored).value?.Results[0];
+  const rules = useStoredDefinition<Rules>({ database, kind: "revisions" }).stored;
+  if (!newest || !rules) return null;
+  const [rule, ruleAfterwards] = [stored.head, head].map((version) => ruleFor(rules.Definition, collectionOf(version)));
+  const isMoved = collectionOf(stored.head) !== collectionOf(head);
+  const ageMs = Date.now() - +dateOf(metadata(stored.head, "@last-modified"));
+  // A move to another collection is a deletion and a put, each of which may make a revision.
+  const isKept = isMoved
+    ? !rule?.PurgeOnDelete && keeps(rule, ageMs, 2) && keeps(ruleAfterwards, ageMs, 2)
+    : keeps(rule, ageMs, 1);
+  if (!isKept) {
+    return (
+      <p class="error">
+        This cannot be undone: the rule for revisions does not keep the present version, its attachments or its
+        counters.
+      </p>
+    );
+  }
+  // A version that is a revision already has the values that its counters had when it was saved.
+  const saved = vectorOf(newest) === vectorOf(stored.head) ? carriedBy(newest).counters : carried.counters;
+  const unsaved = [...carried.counters].filter(([name, value]) => saved.get(name) !== value).map(([name]) => name);
+  return (
+    <>
+      <p>The present version is kept as a revision, with its attachments{unsaved.length ? "" : " and counters"}.</p>
+      {unsaved.length > 0 && (
+        <p class="error">No revision has the present value of these counters: {unsaved.join(", ")}.</p>
+      )}
+    </>
+  );
+}
+
 export function RevertDialog(props: Props) {
   const { database, id, stored, head, onClose } = props;
   const { answer, versions } = useRevisions(database, [head]);
   const present = usePresentVersion(props);
-  const newestPath = databasePath(database, "revisions", { id, pageSize: 1, metadataOnly: true });
-  const newest = useAnswer<{ Results: JsonObject[] }>({ path: newestPath }, undefined, stored).value?.Results[0];
   const title = `Revert ${id} to its revision of ${dateOf(metadata(head, "@last-modified")).toLocaleString()}?`;
   if (!versions || !present.version) {
     return (
@@ -78,7 +115,7 @@ export function RevertDialog(props: Props) {
   // A version of a conflict does not say which attachments and counters it had, so the server leaves them alone.
   const isOfConflict = metadata(head, "@flags").includes("Conflicted");
   const effects = isOfConflict ? [] : effectsOfRevert(present.version.carried, versions[0].carried);
-  const movesCollection = stored && metadata(stored.head, "@collection") !== metadata(head, "@collection");
+  const movesCollection = stored && collectionOf(stored.head) !== collectionOf(head);
   const body = {
     IdToChangeVector: { [id]: vectorOf(head) },
     ExpectedChangeVectors: { [id]: stored ? vectorOf(stored.head) : "" },
@@ -113,13 +150,7 @@ export function RevertDialog(props: Props) {
             The revision belongs to another collection, so the document is deleted first, with its time series.
           </p>
         )}
-        {stored && newest && (
-          <p>
-            {vectorOf(newest) === vectorOf(stored.head)
-              ? "The present version is a revision too, and stays as long as the rules for revisions keep it. It has the values that the counters had when it was saved."
-              : "The present version is kept as a revision, with its attachments and counters."}
-          </p>
-        )}
+        {stored && <Outlook {...props} stored={stored} carried={present.version.carried} />}
       </Form>
     </Dialog>
   );

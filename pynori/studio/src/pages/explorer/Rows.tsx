@@ -1,4 +1,5 @@
 // Shows the selected documents as a table, as JSON or as a schema, with the controls, the menus and the side panel.
+
 import type { ComponentChildren } from "preact";
 import { useContext, useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { type JsonObject, metadata, valueAt } from "../../json";
@@ -16,7 +17,7 @@ import { type Exploration, pageCallOf, select, showDocument, type Target } from 
 import { FilterForm } from "./FilterForm";
 import { IndexProgress } from "./IndexNotes";
 import { ColumnMenu, ValueMenu } from "./menus";
-import { canQuery } from "./queries";
+import { canQuery, searchedPaths } from "./queries";
 import { SelectionBar } from "./SelectionBar";
 import { SidePanel } from "./SidePanel";
 import { argumentsOf, needsQuery } from "./selection";
@@ -154,7 +155,15 @@ export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdi
     if (rows?.length === 0 && !notice)
       return (
         <Empty title="No document matches">
-          <p>A filter tells 1 from "1", and Ann from ann. The menu of a column lists the values that there are.</p>
+          {selection.search && (
+            <p>
+              The search covers only these fields, which the newest documents have: {searchedPaths(subject).join(", ")}.
+              For another field, add a filter that looks for words.
+            </p>
+          )}
+          {selection.filters.length > 0 && (
+            <p>A filter tells 1 from "1", and Ann from ann. The menu of a column lists the values that there are.</p>
+          )}
         </Empty>
       );
     if (view === "Schema") {

@@ -58,7 +58,7 @@ async function saveValue(database: string, id: string, steps: Steps, json: strin
   throw new Error("The document is changing too quickly. Try again.");
 }
 
-function Clash({ theirs, steps }: { theirs: string; steps: Steps }) {
+function OvertakenNotice({ theirs, steps }: { theirs: string; steps: Steps }) {
   const json = textAt(theirs, steps);
   const isInArray = steps.some((step) => typeof step === "number");
   return (
@@ -143,7 +143,7 @@ export function ValueEditor({ database, id, steps, anchor, hasChanges, onClose }
             isMultiline={firstText.includes("\n") || firstText.length > ONE_LINE_LENGTH_MAX}
           />
         )}
-        {state.theirs && <Clash theirs={state.theirs} steps={steps} />}
+        {state.theirs && <OvertakenNotice theirs={state.theirs} steps={steps} />}
         <Problem error={state.error} />
         <div class="bar">
           {state.theirs ? (

@@ -1,9 +1,11 @@
 // Writes the RQL for a selection. A filter means what its chip says: strings are compared with their case, and 1 is not
 // "1", although a plain comparison in RQL ignores both differences.
+
 import { type FieldSummary, fieldsOf, isTimestamp } from "../../fields";
 import { queryOf, quoted } from "../../format";
 import { type Json, type JsonObject, stringify } from "../../json";
 import { type Filter, isQueryable, needsQuery, type Selection, wordsOf } from "./selection";
+import { NUMBER } from "./values";
 
 const SEARCHED_FIELDS_MAX = 24;
 const PREPARED_FIELDS_MAX = 16;
@@ -12,7 +14,6 @@ const PREPARED_LENGTH_MAX = 100; // characters; longer strings are seldom sorted
 const PLAIN_PATH = /^[A-Za-z_]\w*(\[\])*(\.[A-Za-z_]\w*(\[\])*)*$/;
 const KEYWORDS =
   /^(all|and|as|asc|between|by|desc|distinct|false|filter|from|group|in|include|limit|load|not|null|offset|or|order|select|true|update|where)$/i;
-const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$/;
 /** The words that the server's standard analyzer leaves out of an index. */
 const STOP_WORDS = new Set(
   (

@@ -15,7 +15,7 @@ export interface Typed {
   text: string;
 }
 
-const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$/;
+export const NUMBER = /^-?(0|[1-9]\d*)(\.\d+)?([eE][-+]?\d+)?$/;
 
 /** Writes steps as the path of a field, such as Lines[].Product. */
 export const fieldPathOf = (steps: Steps) => nameOf(steps.map((step) => (typeof step === "number" ? -1 : step)));

@@ -10,18 +10,7 @@ import type { FieldSpec, Values } from "../../parts/Field";
 import { List } from "../../parts/List";
 import { conditional, useStoredDefinition } from "../../parts/storedDefinition";
 import { type Call, databasePath, post } from "../../server";
-
-interface Rule {
-  Disabled?: boolean;
-  MinimumRevisionsToKeep?: number | null;
-  MinimumRevisionAgeToKeep?: string | null;
-  PurgeOnDelete?: boolean;
-}
-
-interface Rules {
-  Default?: Rule | null;
-  Collections?: Record<string, Rule>;
-}
+import type { Rule, Rules } from "../documents/revisionRules";
 
 /** Returns the rules by collection. The name "" stands for the default rule. */
 function byCollection(rules?: Rules | null): Map<string, Rule> {

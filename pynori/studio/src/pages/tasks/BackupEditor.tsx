@@ -47,7 +47,7 @@ export function backupDraft(backup = newBackup()): BackupDraft {
   const policy = backup.RetentionPolicy;
   const age = formatOptionalTimespan(policy?.MinimumBackupAgeToKeep);
   const count = String(policy?.MinimumBackupCountToKeep || "");
-  return { ...backup, retention: { isOn: !policy?.Disabled && Boolean(age || count), age, count } };
+  return { ...backup, retention: { isOn: Boolean(policy) && !policy!.Disabled, age, count } };
 }
 
 export function backupDefinition({ retention, ...backup }: BackupDraft): Backup {
@@ -57,7 +57,7 @@ export function backupDefinition({ retention, ...backup }: BackupDraft): Backup 
     ...backup,
     RetentionPolicy: {
       ...backup.RetentionPolicy,
-      Disabled: !retention.isOn || (!age && !count),
+      Disabled: !retention.isOn,
       MinimumBackupAgeToKeep: age,
       MinimumBackupCountToKeep: count,
     },

@@ -135,6 +135,8 @@ type EtlDraft = Omit<Etl, "Transforms"> & { Transforms: Script[] };
 
 const scriptOf = (transform: Transform): Script => ({ ...transform, typed: joinList(transform.Collections) });
 
+const namesToReset = (draft: EtlDraft) => draft.Transforms.filter((script) => script.isReset).map(({ Name }) => Name);
+
 export function EtlEditor(props: EditorProps) {
   const { database, type } = props;
   const collection = useFirstCollection();
@@ -156,9 +158,15 @@ export function EtlEditor(props: EditorProps) {
       Transforms: task ? (task.Transforms ?? []).map(scriptOf) : [newScript(type, collection, 1)],
     }),
     toDefinition: (draft) => ({ ...draft, Transforms: draft.Transforms.map(transformOf) }),
+    carryOver: (merged, earlier) => ({
+      ...merged,
+      Transforms: merged.Transforms.map((script) => ({
+        ...script,
+        isReset: namesToReset(earlier).includes(script.Name),
+      })),
+    }),
     call(task, stored, draft) {
-      const reset = draft.Transforms.filter((script) => script.isReset).map((script) => script.Name);
-      const path = databasePath(database, "admin/etl", { id: stored?.TaskId, reset });
+      const path = databasePath(database, "admin/etl", { id: stored?.TaskId, reset: namesToReset(draft) });
       return { method: "PUT", path, body: complete(task) };
     },
   });

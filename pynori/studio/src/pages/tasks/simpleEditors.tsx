@@ -72,6 +72,7 @@ export function SubscriptionEditor(props: EditorProps) {
       ChangeVector: subscription ? "DoNotChange" : "BeginningOfTime",
     }),
     toDefinition: ({ ChangeVector: _, ...subscription }) => ({ ...subscription, Name: subscription.Name.trim() }),
+    carryOver: (merged, { ChangeVector }) => ({ ...merged, ChangeVector }),
     call: (subscription, stored, draft) =>
       subscriptionCall(props.database, subscription, draft.ChangeVector, stored?.SubscriptionId),
   });
