@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import time
 
+from pynori.runtime.net.channel import UPGRADE
 from tests.concurrency.http_caller import Refused, eventually, own_name
 from tests.concurrency.http_writes import note, put
 from tests.concurrency.queries import INDEXES, index_definition
@@ -50,6 +51,9 @@ class Disturbances:
             "cycle a database": self.cycle_database,
             "visit the passing database": self.visit_passing_database,
             "cycle tasks": self.cycle_tasks,
+            "resolve conflicts": self.resolve_conflicts,
+            "swap an index": self.swap_index,
+            "connect as a worker": self.connect_as_worker,
             "back up and export": self.back_up_and_export,
         }
 
@@ -107,6 +111,44 @@ class Disturbances:
                 with tolerating("DatabaseDoesNotExist", "DatabaseDisabled", "is being opened or closed"):
                     passing.send(*request)
 
+    def resolve_conflicts(self, caller):
+        source, target = own_name(), own_name()
+        methods = {"notes/1": "PUT", "notes/2": "DELETE"}
+        with caller.at(source) as sender, caller.at(target) as receiver:
+            for writer in (sender, receiver):
+                create_database(caller, writer.database)
+                writer.save(*(put(id, {**note(), "Writer": writer.database}) for id in methods))
+            connection = {"Type": "Raven", "Name": target, "Database": target, "TopologyDiscoveryUrls": [caller.url]}
+            sender.call("PUT", "admin/connection-strings", connection)
+            sender.call("POST", "admin/tasks/external-replication", {"Watcher": {"ConnectionStringName": target}})
+            eventually(lambda: receiver.get("replication/conflicts")["TotalResults"] == len(methods))
+            for id, method in methods.items():
+                versions = receiver.get("replication/conflicts", docId=id)["Results"]
+                vectors = [version["ChangeVector"] for version in versions]
+                receiver.call(method, "replication/conflicts", note(), docId=id, changeVector=vectors)
+            assert receiver.get("replication/conflicts")["TotalResults"] == 0
+        delete_database(caller, source)
+        delete_database(caller, target)
+
+    def swap_index(self, caller):
+        name = own_name()
+        create_database(caller, name)
+        with caller.at(name) as own:
+            own.save(put("products/1", {"Name": "tea", "@metadata": {"@collection": "Products"}}))
+            own.call("PUT", "indexes", {"Indexes": [PASSING_INDEX]})
+            own.call("POST", "admin/indexes/stop")
+            own.call("PUT", "indexes", {"Indexes": [{**PASSING_INDEX, "Maps": ["map('Products', p => ({ N: 1 }))"]}]})
+            own.call("POST", "indexes/replace", name="Passing")
+            assert self._index_names(own) == ["Passing"]
+        delete_database(caller, name)
+
+    def connect_as_worker(self, caller):
+        caller.note_route("GET", "subscriptions/worker")
+        head = f"GET /databases/{caller.database}/subscriptions/worker HTTP/1.1\r\nHost: node\r\n"
+        with caller.dial() as socket, socket.makefile("rb") as response:
+            socket.sendall(f"{head}Connection: Upgrade\r\nUpgrade: {UPGRADE}\r\n\r\n".encode())
+            assert b" 101 " in response.readline()
+
     def cycle_tasks(self, caller):
         target = own_name()
         create_database(caller, target)
@@ -119,6 +161,7 @@ class Disturbances:
         with caller.at(target) as copy:
             eventually(lambda: copy.get("docs", id="categories/1-A"))
             caller.get("task", key=etl_id, type="RavenEtl")
+            assert caller.get("etl/failures", configurationName="etl")["Results"] == []
             caller.call("DELETE", "admin/tasks", id=etl_id, type="RavenEtl")
             watcher = {"Name": "replica", "ConnectionStringName": target, "Database": target}
             replica_id = caller.call("POST", "admin/tasks/external-replication", {"Watcher": watcher})["TaskId"]
