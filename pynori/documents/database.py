@@ -113,6 +113,8 @@ class Database:
         self.options = options
         self.node_tag = options.node_tag
         self.id_tag = options.node_tag  # the end of the ids that it generates or gives HiLo ranges for
+        # Precedes the numbers of identities, and asks for a number at the end of an id, as "/" always does.
+        self.id_separator = options.identity_parts_separator
         self.id = format_database_id(store.database_id)
         self._directory = directory
         self._store = store
@@ -597,6 +599,12 @@ class Database:
         """A new, empty batch."""
         return Batch()
 
+    def client_batch(self) -> Batch:
+        """Return a batch for the puts of clients, which completes the ids that end in `id_separator`."""
+        batch = Batch()
+        batch.separator = self.id_separator
+        return batch
+
     def submit(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """Write a batch as one transaction: all of it or nothing. The batch cannot be used again."""
         self.owner.check()
@@ -615,7 +623,7 @@ class Database:
 
     def put(self, id: str, body: bytes, expected_change_vector: str | None = None) -> asyncio.Future[CommandResult]:
         """Store a document. expected_change_vector: None, do not care; "", must not exist."""
-        batch = Batch()
+        batch = self.client_batch()
         self.owner.check()
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:

@@ -125,7 +125,7 @@ class MassPatch:
         from the next empty one on are dropped.
         """
         database, script = self._database, self._script
-        new_ids = NewIds(1, database.node_tag, guid())
+        new_ids = NewIds(1, database.node_tag, guid(), database.id_separator)
         left = [place for place, text in enumerate(texts) if not text]
         count = 1
         while left:

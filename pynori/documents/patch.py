@@ -64,6 +64,7 @@ class PutCommand:
     id: str
     body: bytes
     expected_change_vector: str | None = None
+    separator: str = ""  # as of a Batch; "" where the id is known to be complete
 
 
 @dataclass(slots=True)

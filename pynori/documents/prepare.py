@@ -24,7 +24,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 
 from pynori.documents.kinds import ExtensionCommand
-from pynori.documents.patch import CheckCommand, DeleteCommand, DeletePrefixCommand, PatchCommand
+from pynori.documents.patch import CheckCommand, DeleteCommand, DeletePrefixCommand, PatchCommand, PutCommand
 from pynori.documents.receipts import Receipt
 from pynori.documents.requests import (
     Command,
@@ -324,5 +324,8 @@ class Preparer:
                 request.simple.append(command)
             elif isinstance(command, Receipt):
                 request.simple.append(command.after(len(request.simple), request.results, request.written))
+            elif isinstance(command, PutCommand):
+                put = PutCommand(command.id, command.body, command.expected_change_vector, self._database.id_separator)
+                request.results.append(write(request, view, put))
             else:
                 request.results.append(write(request, view, command))

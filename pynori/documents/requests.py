@@ -172,7 +172,7 @@ class Patcher:
         step = 1
         for _ in range(IDENTITY_TRIES_MAX):
             number = max(self._database.last_etag, self._last_number) + step
-            new_ids = NewIds(number, self._database.node_tag, guid())
+            new_ids = NewIds(number, self._database.node_tag, guid(), self._database.id_separator)
             outcome = await self._run(
                 script, document_input(document, id, script.arguments, paths=script.paths, new_ids=new_ids), load, job
             )
@@ -271,6 +271,9 @@ def _add(request: PatchRequest, view: PreparedView, command: PutCommand | Delete
     id = command.id
     if isinstance(command, DeleteCommand):
         check_deletion(id, expected)
+    elif command.separator and id.endswith(command.separator) and not expected:
+        request.simple.append(command)
+        return len(request.simple) - 1
     is_named = can_be_stored(id)
     if is_named and expected is None:
         expected = view.expected(id)
@@ -323,6 +326,7 @@ def append(batch: Batch, request: PatchRequest) -> None:
     try:
         for command in request.simple:
             if isinstance(command, PutCommand):
+                batch.separator = command.separator
                 batch.put(command.id, command.body, command.expected_change_vector)
             elif isinstance(command, ExtensionCommand | Receipt):
                 command.add(batch)

@@ -49,7 +49,8 @@ def run_csv_import(
                 progress()
                 result.count("Documents", 1, len(record.text))
                 with writes.item("Documents", what := f"line {record.line}"):
-                    writes.add(Write("Documents", what, partial(_put, *_document(paths, record, collection))))
+                    put = partial(_put, *_document(paths, record, collection), writes.database.id_separator)
+                    writes.add(Write("Documents", what, put))
             writes.settle()
     except BrokenFile as error:
         raise InvalidArgument(str(error)) from None
@@ -109,6 +110,7 @@ def _value(cell: str) -> object:
     return cell or None
 
 
-def _put(id: str, json: bytes, batch: Batch) -> None:
+def _put(id: str, json: bytes, separator: str, batch: Batch) -> None:
     batch.flags = 0
+    batch.separator = separator
     batch.put(id, json)

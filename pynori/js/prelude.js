@@ -402,11 +402,13 @@ function cmpxchg(key) {
   return null;
 }
 
-// An id that the server is to complete gets its end at once, for the script may refer to it: a number behind a slash, or
-// all of an empty one. The call brings what makes it unique.
-function wholeId(id) {
-  if (call.new_ids === null || typeof id !== 'string' || (id !== '' && !id.endsWith('/'))) return id;
-  const { number, tag, guid } = call.new_ids;
+// An id that the server is to complete gets its end at once, for the script may refer to it: a number behind a slash or
+// the database's separator, or all of an empty one. The call brings what makes it unique.
+function wholeId(id, expected) {
+  if (call.new_ids === null || typeof id !== 'string') return id;
+  const { number, tag, guid, separator } = call.new_ids;
+  const is_prefix = id.endsWith('/') || (id.endsWith(separator) && !expected);
+  if (id !== '' && !is_prefix) return id;
   const made = id === '' ? guid.slice(0, -4) + (call.made.length + 0x1000).toString(16).slice(-4)
     : id + String(number + call.made.length).padStart(19, '0') + '-' + tag;
   call.made.push(made);
@@ -416,7 +418,7 @@ function wholeId(id) {
 function put(id, document, expected) {
   if (document === null || typeof document !== 'object' || Array.isArray(document))
     throw new TypeError('put(id, doc) takes an object to store');
-  const stored = wholeId(id ?? '');
+  const stored = wholeId(id ?? '', expected);
   note('put', stored, stored === (id ?? '') ? expected : '', write_document(document));
   return stored;
 }

@@ -244,3 +244,17 @@ def test_a_version_that_has_seen_a_transaction_stays(tmp_path: Path) -> None:
         assert kept is not None and b"later" in kept.json and new is not None and f"RAFT:2-{group}" in new.change_vector
 
     run(tmp_path, steps)
+
+
+def test_id_separator_applies_on_every_node_and_replication_keeps_earlier_ids(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        nodes = await cluster.of(2)
+        await nodes[0].server.databases.create({"DatabaseName": "db"}, 2)
+        await database(nodes[0]).put("y:", DOCUMENT)
+        await nodes[0].state.client_configuration.put(None, {"IdentityPartsSeparator": ":"})
+        await until(lambda: database(nodes[1]).id_separator == ":")
+        ids = [(await database(node).put("y:", DOCUMENT)).id for node in nodes]
+        assert [id[-2:] for id in ids] == ["-A", "-B"]
+        await until(lambda: all(database(node).get(id) for node in nodes for id in ("y:", *ids)))
+
+    run(tmp_path, steps, run_in_memory=True)

@@ -108,7 +108,7 @@ def test_both_ways_save_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
                 native = await outcome(api, "db", commands)
                 native_count += not parsed
                 with monkeypatch.context() as patched:
-                    patched.setattr(batches, "read_save", lambda body: None)
+                    patched.setattr(batches, "read_save", lambda *arguments: None)
                     patched.setattr("pynori.documents.requests.run_steps", lambda script, found: b"")
                     assert native == await outcome(api, "general", commands), commands
             assert native_count > 200
@@ -178,7 +178,7 @@ def test_both_ways_increment_time_series_alike(run, open_api, monkeypatch: pytes
                 native_count += batches.read_save(json.dumps({"Commands": [command]}).encode()) is not None
                 native = await outcome(api, "db", command)
                 with monkeypatch.context() as patched:
-                    patched.setattr(batches, "read_save", lambda body: None)
+                    patched.setattr(batches, "read_save", lambda *arguments: None)
                     assert native == await outcome(api, "general", command), command
             assert native_count > 30
 

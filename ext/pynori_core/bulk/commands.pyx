@@ -195,6 +195,7 @@ cdef bint batch_add(Batch batch, CommandParts* parts, const Builder* document) n
         return False
     if batch_room(<size_t>batch.count, batch.body_bytes, parts.body_size, &error) != OK:
         return False
+    parts.separator = batch.id_separator
     parts.from_index = batch.from_index
     if command_make(&batch.records, parts, &error) != OK:
         return False

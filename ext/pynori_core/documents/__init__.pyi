@@ -41,6 +41,7 @@ class Batch:
     count: int
     flags: int
     ticks: int
+    separator: str
     from_index: bool  # puts and deletes from now on are an index's results, and stay on this instance
     @property
     def size_bytes(self) -> int: ...

@@ -48,7 +48,7 @@ cdef packed struct CommandHeader:      # 40 bytes
     uint32_t size                      # of the whole record
     uint8_t kind                       # CommandKind
     uint8_t expected                   # Expected
-    uint8_t make_id                    # the id ends in "/": the next etag and the node's tag are put behind it
+    uint8_t make_id                    # the id is a prefix: the next etag and the node's tag are put behind it
     uint8_t spelling_known             # identifier_spelling's answer
     uint64_t spelling
     uint32_t body_size
@@ -123,10 +123,15 @@ cdef struct CommandFailure:
     VectorEntry* actual                # malloc'd, or NULL
     ErrorDetail detail
 
+cdef struct Separator:                 # a character that makes a prefix of the id that ends in it, as "/" always does
+    uint8_t text[4]                    # UTF-8
+    size_t size                        # 0: there is none
+
 cdef struct CommandParts:              # what a record is made of; texts are valid UTF-8
     int kind                           # CommandKind
     const uint8_t* id                  # empty in a put: a GUID takes its place
     size_t id_size
+    Separator separator
     const char* expected               # NULL: do not care. Of size 0: must not exist
     size_t expected_size
     const char* source                 # NULL: it comes from nowhere else
@@ -184,6 +189,7 @@ cdef class Batch:
     cdef public bint from_index        # puts and deletes from now on are an index's results, and stay on this instance
     cdef public uint16_t flags         # ITEM_ARCHIVED, ITEM_REVERTED, ITEM_INTERIM: of the commands from now on
     cdef public uint64_t ticks         # the time of the puts and deletes from now on; 0: that of their commit
+    cdef Separator id_separator        # of the puts from now on
     cdef size_t body_bytes
     cdef bint handed_over
     cdef int add(self, int kind, str id, str expected, str source, const AgreedOrder* agreed, const uint8_t* body,

@@ -6,7 +6,7 @@ cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 from libc.stdlib cimport calloc, free
-from libc.string cimport memset
+from libc.string cimport memcmp, memset
 
 from pynori_core.base cimport (
     E_INVALID, E_IO, E_NO_MEMORY, E_TOO_LARGE, OK, atomic_load_pointer, compare_swap_pointer, error_clear, error_set,
@@ -122,6 +122,16 @@ cdef void record_write(Output* records, CommandHeader* header, const VectorEntry
     output_append(records, &zero, padding)
 
 
+cdef inline bint has_prefix_id(const CommandParts* parts) noexcept nogil:
+    """A put that expects a stored version means the document with exactly its id, also if that ends in a separator."""
+    cdef size_t size = parts.separator.size
+    if parts.id_size > 0 and parts.id[parts.id_size - 1] == c'/':
+        return True
+    if size == 0 or parts.id_size < size or parts.expected_size != 0:
+        return False
+    return memcmp(parts.id + parts.id_size - size, parts.separator.text, size) == 0
+
+
 cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* error) noexcept nogil:
     cdef CommandHeader header
     cdef VectorEntry expected_entries[VECTOR_ENTRIES_MAX]
@@ -141,7 +151,7 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
         id = <const uint8_t*>made
         id_size = GUID_TEXT_SIZE
     header.kind = <uint8_t>parts.kind
-    header.make_id = parts.kind == COMMAND_PUT and id_size > 0 and id[id_size - 1] == c'/'
+    header.make_id = parts.kind == COMMAND_PUT and has_prefix_id(parts)
     if identifier_check(id, id_size, error) != OK or collection_check(parts.collection, parts.collection_size,
                                                                       error) != OK:
         return error.code
@@ -254,6 +264,23 @@ cdef class Batch:
     def size_bytes(self):
         """Bytes of the records so far."""
         return self.records.size
+
+    @property
+    def separator(self):
+        """A character besides "/" behind which the puts from now on get a number, unless they expect a change vector.
+
+        "": there is none. Raises: ValueError.
+        """
+        return (<char*>self.id_separator.text)[:self.id_separator.size].decode()
+
+    @separator.setter
+    def separator(self, str character not None):
+        cdef Py_ssize_t size
+        cdef const uint8_t* text = utf8_of(character, &size)
+        if len(character) > 1:
+            raise ValueError("a separator must be one character")
+        memcpy(self.id_separator.text, text, <size_t>size)
+        self.id_separator.size = <size_t>size
 
     def put(self, str id not None, body not None, str expected_change_vector=None, *,
             str source_change_vector=None, bint exact=False, uint64_t ticks=0):
@@ -532,6 +559,7 @@ cdef class Batch:
         elif self.ticks and kind in (COMMAND_PUT, COMMAND_DELETE):
             parts.order = <const uint8_t*>&self.ticks
             parts.order_size = sizeof(AgreedOrder)
+        parts.separator = self.id_separator
         parts.from_index = self.from_index
         parts.flags = self.flags
         parts.collection = collection

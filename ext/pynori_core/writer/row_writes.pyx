@@ -264,7 +264,7 @@ cdef void subject_agreed(const Command* command, Subject* subject) noexcept nogi
 
 
 cdef int subject_make_id(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
-    """Put the next etag and the node's tag behind an id that ends in "/".
+    """Put the next etag and the node's tag behind an id that ends in "/" or the batch's separator.
 
     A new instance has lower etags than the one that it replaces, so it may meet a long run of ids with its tag.
     """

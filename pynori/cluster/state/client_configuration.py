@@ -3,10 +3,18 @@
 from __future__ import annotations
 
 import copy
+import unicodedata
 from typing import Any
 
 from pynori.cluster.state.database_records import DatabaseRecords
 from pynori.cluster.state.replica import Replica
+
+
+def is_separator(value: object) -> bool:
+    """Return whether a value can separate the parts of an id: one UTF-16 unit, not `|` or a control character."""
+    if not isinstance(value, str) or len(value) != 1 or value == "|":
+        return False
+    return ord(value) <= 0xFFFF and unicodedata.category(value) not in ("Cc", "Cs")
 
 
 class ClientConfiguration:
@@ -31,6 +39,17 @@ class ClientConfiguration:
         if own and (not own.get("Disabled") or server is None or server.get("Disabled")):
             return max(own_etag, server_etag), copy.deepcopy(own)
         return max(own_etag, server_etag), copy.deepcopy(server)
+
+    def id_separator(self, own: dict[str, Any] | None) -> str:
+        """Return the separator of a database with this configuration: its own, else the server's, else a slash.
+
+        Earlier releases stored any string. One that is not a separator is skipped.
+        """
+        for configuration in (own or {}, self.get()[1] or {}):
+            separator = configuration.get("IdentityPartsSeparator")
+            if not configuration.get("Disabled") and is_separator(separator):
+                return str(separator)
+        return "/"
 
     async def put(self, db: str | None, configuration: dict[str, Any] | None) -> int:
         """Set a configuration, or remove it for None; returns the raft index."""

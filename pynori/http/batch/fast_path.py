@@ -20,12 +20,13 @@ OPENING = re.compile(rb' \{ "Commands" : (?=\[)'.replace(b" ", _SPACE))
 _CLOSING = re.compile(rb'\] (?:, "TransactionMode" : (?:null|"SingleNode") )?\} '.replace(b" ", _SPACE))
 
 
-def read_save(body: bytes) -> Save | None:
+def read_save(body: bytes, separator: str = "/") -> Save | None:
     """The commands of a short body; None unless the native reader knows them all."""
     opening = OPENING.match(body)
     if opening is None:
         return None
     save = Save(_steps_of)
+    save.batch.separator = separator
     return save if _CLOSING.fullmatch(body, save.read(body, opening.end())) else None
 
 
@@ -40,12 +41,13 @@ def _short_steps_of(source: bytes) -> ScriptSteps | None:
     return None if source.isspace() else steps_for_writer(source.decode())
 
 
-def plain_batch(body: bytes) -> Batch | None:
+def plain_batch(body: bytes, separator: str = "/") -> Batch | None:
     """The commands of a body of any size; None unless all are plain puts and deletes."""
     opening = OPENING.match(body)
     if opening is None:
         return None
     batch = Batch()
+    batch.separator = separator
     return batch if _CLOSING.fullmatch(body, add_commands(batch, body, opening.end())) else None
 
 

@@ -27,11 +27,14 @@ class Proposal:
         self.values: list[dict[str, Any]] = []
         self._transactions_id = transactions_id
         self._rand = rand
+        self._separator = database.id_separator
         self._check = database.batch()  # refuses what no instance could apply, before anybody has agreed to it
 
-    def put(self, id: str, document: bytes, seen: Iterable[str | None]) -> None:
+    def put(self, id: str, document: bytes, seen: Sequence[str | None]) -> None:
         """Write a document; "": the server makes its id. seen: change vectors that the client knows of it."""
         check_id(id)
+        if id.endswith(self._separator) and not any(seen):  # with a change vector, it names a stored document
+            raise incomplete_id(id, self._separator)
         id = id or guid(self._rand)
         self._check.put(id, document)
         self.documents.append({"id": id, "document": document.decode(), "guard": self._guard_index(id, seen)})
@@ -61,7 +64,11 @@ class Proposal:
 
 def check_id(id: str) -> None:
     if id.endswith(("/", "|")):
-        raise BadRequest(f"Document id {id} cannot end with '|' or '/' as part of cluster transaction")
+        raise incomplete_id(id, "/")
+
+
+def incomplete_id(id: str, separator: str) -> BadRequest:
+    return BadRequest(f"Document id {id} cannot end with '|' or '{separator}' as part of cluster transaction")
 
 
 def check_key(key: str) -> None:

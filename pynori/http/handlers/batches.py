@@ -72,7 +72,7 @@ def post_body(request: Request, database: Database, receipt: Receipt | None) -> 
         check_unique_fields(request, database)
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
         return post_in_turn(request, database, receipt)
-    if (save := read_save(request.body)) is not None:
+    if (save := read_save(request.body, database.id_separator)) is not None:
         if save.has_patches and database.cold_reads.are_likely:
             return post_cold(request, database, save, receipt)
         return post_save(request, database, save, receipt)
@@ -208,7 +208,7 @@ async def post_long_body(request: Request, database: Database, receipt: Receipt 
     """A batch that is read in a thread."""
     waits = Waits.of(request)
     async with database.parsing:
-        plain = await asyncio.to_thread(plain_batch, request.body)
+        plain = await asyncio.to_thread(plain_batch, request.body, database.id_separator)
     if plain is not None:
         return await post_waiting(waits, submit_plain(database, plain, receipt))
     async with database.parsing:
@@ -361,7 +361,7 @@ def plan(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | 
     checks = commands[0] if commands and isinstance(commands[0], CheckReads) else None
     writes = commands if checks is None else commands[1:]
     if not any(map(needs_preparing, writes)):
-        batch, checked = database.batch(), () if checks is None else checks.steps()
+        batch, checked = database.client_batch(), () if checks is None else checks.steps()
         for check in checked:
             batch.check(check.id, check.change_vector)
         for command in writes:

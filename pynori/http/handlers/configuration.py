@@ -6,7 +6,7 @@ from typing import Any
 
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
-from pynori.server.databases.record_checks import checked_client
+from pynori.server.databases.record_checks import check_separator, checked_client
 
 
 def get_server(request: Request) -> Response:
@@ -35,4 +35,8 @@ async def put_database(request: Request) -> Response:
 
 def configuration_of(request: Request) -> dict[str, Any] | None:
     """The body; `null` takes the configuration away."""
-    return None if request.body.strip() in (b"", b"null") else checked_client(request.json_object())
+    if request.body.strip() in (b"", b"null"):
+        return None
+    configuration = checked_client(request.json_object())
+    check_separator(configuration)
+    return configuration

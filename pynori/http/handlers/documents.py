@@ -304,7 +304,7 @@ async def store(database: Database, id: str, body: bytes, expected: str | None) 
     """Write a document. A thread parses a large one."""
     if len(body) <= LOOP_BODY_SIZE_BYTES_MAX:
         return await database.put(id, body, expected)
-    batch = database.batch()
+    batch = database.client_batch()
     async with database.parsing:
         await asyncio.to_thread(with_our_errors(batch.put), id, body, expected)
     (result,) = await database.submit(batch)

@@ -38,7 +38,7 @@ async def take_next(request: Request) -> Response:
 async def take_free(request: Request, database: Database, name: str, request_id: str = "") -> int:
     """The next number of an identity under which no document lies."""
     identities = request.server.state.identities
-    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.options.identity_parts_separator
+    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
     value = await identities.take(request.database_name, name, request=request_id)
     for _ in range(limits.IDENTITY_TRIES_MAX):
         free = free_from(database, prefix, "", value)
@@ -54,18 +54,22 @@ async def resolve_identity(request: Request, database: Database, id: str, beside
 
     beside: keys of ids that are about to be written, and so are not free.
     """
+    number = await _take_one(request, database, id, beside)
+    return f"{id.removesuffix(IDENTITY_SUFFIX)}{database.id_separator}{number}"
+
+
+async def _take_one(request: Request, database: Database, name: str, beside: Container[bytes]) -> int:
     while True:
-        value = await take_free(request, database, id)
-        resolved = f"{id.removesuffix(IDENTITY_SUFFIX)}{database.options.identity_parts_separator}{value}"
-        if key(resolved) not in beside:
-            return resolved
+        number = await take_free(request, database, name)
+        if key(f"{name.removesuffix(IDENTITY_SUFFIX)}{database.id_separator}{number}") not in beside:
+            return number
 
 
 async def resolve_identities(
     request: Request, database: Database, names: Sequence[str], beside: Container[bytes] = ()
 ) -> list[str]:
     """The ids that `resolve_identity` gives one after the other. The cluster agrees on their numbers in ranges."""
-    separator = database.options.identity_parts_separator
+    separator = database.id_separator
     counts = await _sized(len(names), lambda: Counter(name for name in names))  # a generator lets other threads run
     spellings: dict[str, list[str]] = {}
     for name in counts:
@@ -85,7 +89,7 @@ async def _take_many(
     request: Request, database: Database, name: str, count: int, beside: Container[bytes]
 ) -> list[int]:
     identities = request.server.state.identities
-    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.options.identity_parts_separator
+    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
     found: list[int] = []
 
     def keep_free(numbers: range) -> None:
@@ -95,7 +99,7 @@ async def _take_many(
         first = await identities.take(request.database_name, name, wanted)
         await _sized(wanted, partial(keep_free, range(first, first + wanted)))
         if len(found) < count:  # a long row of documents is passed over at once
-            found.append(int((await resolve_identity(request, database, name, beside)).removeprefix(prefix)))
+            found.append(await _take_one(request, database, name, beside))
     return found
 
 
@@ -104,18 +108,16 @@ async def _sized(count: int, work: Callable[[], Result]) -> Result:
     return await gil.run(count > limits.GIL_STEP_ITEMS, work)
 
 
-async def resolve_repeatably(
+async def _take_one_repeatably(
     request: Request, database: Database, name: str, place: int, beside: Container[bytes]
-) -> str:
-    """As `resolve_identity`, in a request that the cluster does once: a repetition gets the id of the first time.
+) -> int:
+    """Take a free number in a request that the cluster does once: a repetition gets the number of the first time.
 
     place: of the command within the request. Each number is taken under an id that follows from the request's.
     """
     whole = request.raft_request_id()
-    if not whole:
-        return await resolve_identity(request, database, name, beside)
     identities = request.server.state.identities
-    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.options.identity_parts_separator
+    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
     stem = f"{_stem_of(whole)}/{place}"
     for attempt in range(limits.IDENTITY_TRIES_MAX):
         value = await identities.take(request.database_name, name, request=f"{stem}/{attempt}")
@@ -125,7 +127,7 @@ async def resolve_repeatably(
         while key(f"{prefix}{free}") in beside:
             free += 1
         if free == value or identities.was_done(whole):
-            return f"{prefix}{value}"
+            return value
         await identities.seed(request.database_name, name, free - 1)
     raise too_fast(name)
 
@@ -133,13 +135,13 @@ async def resolve_repeatably(
 async def resolve_all_repeatably(
     request: Request, database: Database, names: Mapping[int, str], beside: Container[bytes]
 ) -> dict[int, str]:
-    """As `resolve_repeatably` for the names at several places. The cluster agrees on their numbers in ranges."""
+    """As `resolve_identities` for the names at several places, but a repetition of the request gets the same ids."""
     if not request.raft_request_id():
         return dict(zip(names, await resolve_identities(request, database, list(names.values()), beside), strict=True))
     places_of: dict[str, list[int]] = {}
     for place, name in names.items():
         places_of.setdefault(lower(name), []).append(place)
-    ids, separator = {}, database.options.identity_parts_separator
+    ids, separator = {}, database.id_separator
     for places in places_of.values():
         numbers = await _take_repeatably(request, database, names[places[0]], places, beside)
         for place, number in zip(places, sorted(numbers), strict=True):
@@ -155,11 +157,11 @@ async def _take_repeatably(
     A place whose number is not free takes another one under an id of its own, by which a repetition knows it.
     """
     identities, whole = request.server.state.identities, request.raft_request_id()
-    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.options.identity_parts_separator
+    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
     stem, rest = _stem_of(whole), places[1:]
 
     async def take_one(place: int) -> int:
-        return int((await resolve_repeatably(request, database, name, place, beside)).removeprefix(prefix))
+        return await _take_one_repeatably(request, database, name, place, beside)
 
     numbers = [await take_one(places[0])]
     if not rest:
@@ -234,7 +236,7 @@ def next_range(request: Request) -> Deferred:
         request.required("tag"),
         request.number("lastbatchsize", 0),
         request.text("lastrangeat") or None,
-        request.text("identitypartsseparator") or database.options.identity_parts_separator,
+        request.text("identitypartsseparator") or database.id_separator,
         request.number("lastmax", 0),
     )
     return Deferred(reservation.high, lambda high: json_response(reservation.range_up_to(high)))

@@ -127,6 +127,8 @@ class OpenDatabase:
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
         if self.database.directory is None:
             self._seal_in_memory()
+        client = record["Client"] if isinstance(record["Client"], dict) else None  # the first release stored any value
+        self.database.id_separator = self._state.client_configuration.id_separator(client)
         self._unfollowed = []
         for part in self._parts:
             try:

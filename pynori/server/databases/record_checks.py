@@ -6,8 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, RESTORED_AT, RESTORING_ON, Record
+from pynori.cluster.state.client_configuration import is_separator
 from pynori.documents.time_rules import TIME_RULES
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, OperationFailed
 from pynori.indexes.settings import check_database_settings
 from pynori.indexes.tables import checked_tables
 from pynori.parts.expiration import checked_configuration
@@ -51,6 +52,7 @@ def checked_record(given: Mapping[str, Any]) -> Record:
     """The record of a new database, but for its tasks. Also raises CompilationError, for one of its indexes."""
     record = _typed_record({field: each for field, each in given.items() if field not in (RESTORING_ON, RESTORED_AT)})
     _refuse_missing_features(record)
+    check_separator(record.get("Client") or {})
     return {**record, "RollingIndexes": {}, **checked_tables(record)}
 
 
@@ -131,6 +133,18 @@ def checked_client(given: Mapping[str, Any]) -> dict[str, Any]:
         if client.get(field) not in (None, *words, *range(len(words))):
             raise InvalidArgument(f"'{field}' must be one of {', '.join(words)}")
     return client
+
+
+def check_separator(client: Mapping[str, Any]) -> None:
+    """Refuse a new client configuration whose separator cannot be used. Raises OperationFailed for `|`, as RavenDB."""
+    separator = client.get("IdentityPartsSeparator")
+    if separator == "|":
+        raise OperationFailed("Cannot set identity parts separator to '|'.")
+    if separator is not None and not is_separator(separator):
+        raise InvalidArgument(
+            f"'IdentityPartsSeparator' must be one character up to U+FFFF that is not a control character, "
+            f"got {separator[:20]!a}"
+        )
 
 
 def checked_conflict_rules(given: Mapping[str, Any]) -> dict[str, Any]:
