@@ -48,6 +48,7 @@ nav:
       - attachments.md
       - counters.md
       - revisions.md
+      - schemas.md
       - expiration.md
       - subscriptions.md
       - key-value.md

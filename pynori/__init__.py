@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from pynori.api.querying.selection import Match, Selection
     from pynori.api.records import WriteResult
     from pynori.api.results import Results
+    from pynori.api.schemas import SchemaReport, schema_of
     from pynori.api.session import Lazy, Session
     from pynori.api.snapshot import Scan, Snapshot
     from pynori.api.subscriptions import (
@@ -50,8 +51,8 @@ if TYPE_CHECKING:
 __version__ = "0.3.0"
 # In the order of the reference.
 __all__ = [  # noqa: RUF022
-    "open", "aopen", "restore", "register_type", "errors", "__version__",
-    "Database", "Collection", "Results", "Document", "Batch", "WriteResult",
+    "open", "aopen", "restore", "register_type", "schema_of", "errors", "__version__",
+    "Database", "Collection", "Results", "Document", "Batch", "WriteResult", "SchemaReport",
     "Selection", "Fields", "Field", "Condition", "Computed", "Vector", "Match",
     "Aggregate", "Count", "Sum", "Avg", "Min", "Max",
     "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
@@ -68,6 +69,7 @@ _MODULES = {
     "snapshot": "Scan Snapshot", "watch": "Change Watch", "records": "WriteResult", "models": "register_type",
     "aio_parts": "AsyncAttachments AsyncCounters AsyncSelection AsyncTimeSeries", "mapping.vector": "Vector",
     "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
+    "schemas": "SchemaReport schema_of",
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",
     "querying.aggregates": "Aggregate Avg Count Max Min Sum", "computed": "Computed",
     "subscriptions": "Subscription SubscriptionBatch SubscriptionItem SubscriptionState "

@@ -93,6 +93,25 @@ class UnknownFieldWarning(UserWarning):
     """An RQL query on a typed collection names a field that the class does not have."""
 
 
+class SchemaViolation(BadRequest):
+    """The document `document_id` does not fit the schema of its collection.
+
+    `path` is the first wrong place in the document, and `rule` the place in the schema that it breaks.
+    """
+
+    wire_name = RAVEN + "SchemaValidation.SchemaValidationException"
+    code = "schema_violation"
+
+    def __init__(self, message: str, document_id: str = "", path: str = "", rule: str = "") -> None:
+        super().__init__(message)
+        self.document_id = document_id
+        self.path = path
+        self.rule = rule
+
+    def body_fields(self) -> dict[str, Any]:
+        return {"Id": self.document_id, "SchemaPath": self.rule, "DocumentPath": self.path}
+
+
 class InvalidJson(BadRequest):
     """The body is not JSON. The message names the byte."""
 

@@ -17,6 +17,12 @@ MIB: Final = 1024 * KIB
 # ---- documents; the engine keeps the same bounds, except that of includes
 ID_SIZE_BYTES_MAX: Final = 512  # in UTF-8; a page of a tree must hold several ids
 DOCUMENT_SIZE_BYTES_MAX: Final = 64 * MIB
+SCHEMA_SIZE_BYTES_MAX: Final = 256 * KIB  # the JSON Schema of one collection
+SCHEMAS_SIZE_MAX: Final = 1 * MIB  # characters of all schemas of a database, which its record holds
+SCHEMA_TIME_MS_MAX: Final = 30_000  # for one request to the child process that validates documents
+SCHEMA_VIOLATIONS_MAX: Final = 10  # broken rules that are named for one document
+SCHEMA_REPORT_ERRORS: Final = 1_024  # documents that a report lists by default
+SCHEMA_REPORT_ERRORS_MAX: Final = 10_000  # and at most
 JSON_DEPTH_MAX: Final = 128  # objects within objects; parsers and writers recurse as deep
 OBJECT_PROPERTIES_MAX: Final = 100_000
 STRING_SIZE_BYTES_MAX: Final = 32 * MIB

@@ -18,7 +18,7 @@ PACKAGES = {
     "faiss": "faiss-cpu", "nacl": "pynacl", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng",
     "simdjson": "pysimdjson", "OpenSSL": "pyopenssl",
     "confluent_kafka": "confluent-kafka", "pytest_benchmark": "pytest-benchmark", "bson": "pymongo",
-    "yaml": "pyyaml",
+    "yaml": "pyyaml", "jsonschema_rs": "jsonschema-rs",
 }  # fmt: skip
 # These need no requirement: only users who already have them use the fixtures, framework backends and types that import
 # them.

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from decimal import Decimal
-from typing import Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
 
 from pynori import limits
 from pynori.api.aio_calls import AsyncWatch, Calls, immediate, like
@@ -21,6 +21,9 @@ from pynori.api.querying.selection import Match
 from pynori.api.records import Written
 from pynori.api.results import Results
 from pynori.errors import DocumentDoesNotFit, OperationCanceled
+
+if TYPE_CHECKING:
+    from pynori.api.schemas import SchemaReport
 
 T = TypeVar("T")
 
@@ -192,6 +195,31 @@ class AsyncCollection(Generic[T]):
     @like(Collection.keep_revisions)
     async def keep_revisions(self, count: int | None = None, *, age: timedelta | None = None) -> None:
         await self._calls(self.sync.keep_revisions, count, age=age)
+
+    @like(Collection.set_schema)
+    async def set_schema(self, schema: Mapping[str, Any] | str | type | None = None) -> None:
+        await self._calls(self.sync.set_schema, schema)
+
+    @like(Collection.schema)
+    async def schema(self) -> dict[str, Any] | None:
+        return await self._calls(self.sync.schema)
+
+    @like(Collection.remove_schema)
+    async def remove_schema(self) -> None:
+        await self._calls(self.sync.remove_schema)
+
+    @like(Collection.check_schema)
+    async def check_schema(
+        self,
+        schema: Mapping[str, Any] | str | type | None = None,
+        *,
+        errors_max: int = limits.SCHEMA_REPORT_ERRORS,
+        limit: int | None = None,
+        start_etag: int = 0,
+    ) -> SchemaReport:
+        return await self._calls(
+            self.sync.check_schema, schema, errors_max=errors_max, limit=limit, start_etag=start_etag
+        )
 
     @like(Collection.revisions)
     async def revisions(self, id: Key, *, skip: int = 0, limit: int = 100) -> list[Revision[T]]:

@@ -204,6 +204,9 @@ class Operations(Protocol):
         """Return a field of the database record, such as `Expiration` or `Revisions`, or None if it is not set."""
 
     def configure(self, field: str, value: dict[str, Any]) -> None: ...
+    def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
+        """Check stored documents against a schema. The order and the result are those of the server's route."""
+
     def index_state(self, name: str) -> dict[str, Any]:
         """The statistics of an index as a server gives them, with its `Errors`."""
 

@@ -16,7 +16,7 @@ from pynori import limits
 from pynori.api import frameworks, queries
 from pynori.api.backend import Command, Connected, Transaction, running_transactions
 from pynori.api.batch import Batch
-from pynori.api.document import METADATA, Document, Members
+from pynori.api.document import METADATA, Document, Members, decode
 from pynori.api.documents import Documents
 from pynori.api.mapping import shapes
 from pynori.api.models import DICTS, Key, Model, model_of
@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from pynori.api.extensions import Attachments, Counters, Revision, TimeSeries
     from pynori.api.querying.fields import Condition, Field, Fields
     from pynori.api.querying.selection import Match, Selection
+    from pynori.api.schemas import SchemaReport
 
 T = TypeVar("T")
 Unique = Sequence[str | Sequence[str]]
@@ -501,6 +502,61 @@ class Collection(Generic[T]):
         }
         whole = {"Default": known.get("Default"), "Collections": others | {self.name: rule}}
         operations.configure("Revisions", whole | {"OnlyCollection": self.name})
+
+    def set_schema(self, schema: Mapping[str, Any] | str | type | None = None) -> None:
+        """Refuse, with `SchemaViolation`, every later write that does not fit a JSON Schema, from any program.
+
+        The schema is stored in the database. Stored documents are not checked; see `check_schema`.
+
+        Args:
+            schema: A JSON Schema as a mapping or as JSON, or a class to derive one from. The default is the class of
+                the collection.
+        """
+        from pynori.api import schemas
+
+        text = schemas.schema_text(self._own_class() if schema is None else schema)
+        schemas.store(self._database.backend.operations, self.name, text)
+
+    def schema(self) -> dict[str, Any] | None:
+        """Return the JSON Schema of the collection, or None if it has none."""
+        from pynori.api import schemas
+
+        text = schemas.stored_text(self._database.backend.operations, self.name)
+        return None if text is None else dict(decode(text.encode()))
+
+    def remove_schema(self) -> None:
+        """Accept any document again."""
+        from pynori.api import schemas
+
+        schemas.store(self._database.backend.operations, self.name, None)
+
+    def check_schema(
+        self,
+        schema: Mapping[str, Any] | str | type | None = None,
+        *,
+        errors_max: int = limits.SCHEMA_REPORT_ERRORS,
+        limit: int | None = None,
+        start_etag: int = 0,
+    ) -> SchemaReport:
+        """Find the stored documents that do not fit a schema. Nothing is changed.
+
+        Args:
+            schema: As for `set_schema`. The default is the stored schema, or else that of the collection's class.
+            errors_max: List at most this many documents. All are counted.
+            limit: Stop after this many documents.
+            start_etag: Begin with this etag. To continue a report, pass its `last_etag + 1`.
+        """
+        from pynori.api import schemas
+
+        operations = self._database.backend.operations
+        if schema is None:
+            schema = schemas.stored_text(operations, self.name) or self._own_class()
+        return schemas.report(operations, self.name, schemas.schema_text(schema), errors_max, limit, start_etag)
+
+    def _own_class(self) -> Any:
+        if not self.model.shapes:
+            raise InvalidArgument(f"collection '{self.name}' has no class to derive a schema from. Pass a schema.")
+        return self.model.kind
 
     def revisions(self, id: Key, *, skip: int = 0, limit: int = 100) -> list[Revision[T]]:
         """Return the revisions of a document, newest first. They remain available after it is deleted."""

@@ -18,7 +18,7 @@ from pynori.cdc.mapping import Body, RowFailed, decode, encode
 from pynori.documents.attachments import delete_attachment, find_attachment
 from pynori.documents.contents import read_content
 from pynori.documents.database import Database
-from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.kinds import ExtensionCommand, Flag
 from pynori.documents.patch import PatchScript, patch_realm
 from pynori.documents.script_extensions import ANSWERS, answer, ordered
 from pynori.documents.view import can_be_stored, key
@@ -122,7 +122,9 @@ class Workspace:
             expected = draft.change_vector
             if draft.deleted is not None and expected == "" and draft.body is None and leaves_tombstones:
                 # Put the document first, so that the deletion below leaves a tombstone.
+                batch.flags = Flag.INTERIM  # nobody sees this version, so it needs no revision and no validation
                 batch.put(draft.id, encode(draft.deleted), "")
+                batch.flags = 0
                 expected = None
             if (draft.deleted is not None or draft.body is None) and expected != "":
                 batch.delete(draft.id, expected)

@@ -20,6 +20,7 @@ TITLES = {
     "Expiration": "expiration",
     "Refresh": "refresh",
     "DataArchival": "archival",
+    "SchemaValidation": "schemas",
 }
 # The fields of a record that only a server follows.
 SERVER_TITLES = {

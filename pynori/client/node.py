@@ -24,6 +24,7 @@ from pynori.runtime.net.sockets import ClientTls, dial_blocking
 
 # Maps the properties of an error response to the attributes of the exception.
 ATTRIBUTES = {
+    "DocumentPath": "path", "SchemaPath": "rule",
     "Id": "document_id", "DocId": "document_id", "ExpectedChangeVector": "expected", "ActualChangeVector": "actual",
     "LargestEtag": "largest_etag", "IndexDefinitionProperty": "property_name", "ProblematicText": "problematic_text",
 }  # fmt: skip

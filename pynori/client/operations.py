@@ -42,6 +42,7 @@ CONFIGURATION_PATHS = {
     "RevisionsForConflicts": "revisions/conflicts",
     "RevisionsBin": "revisions/bin-cleaner",
     "TimeSeries": "timeseries",
+    "SchemaValidation": "schema-validation",
 }
 
 
@@ -111,6 +112,9 @@ class ServerOperations:
 
     def configure(self, field: str, value: dict[str, Any]) -> None:
         self._send("POST", f"/admin/{CONFIGURATION_PATHS[field]}/config", value)
+
+    def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
+        return self._operate(self._call("POST", "/schema-validation/validate", order))
 
     def index_state(self, name: str) -> dict[str, Any]:
         replies = [self._send("GET", f"/indexes/{each}", name=name) for each in ("stats", "errors")]

@@ -12,11 +12,11 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any
+from typing import IO, TYPE_CHECKING, Any, TypeVar
 
 from pynori_core.base import EngineError
 from pynori_core.documents import (
@@ -42,7 +42,7 @@ from pynori_core.documents import (
     outgoing,
 )
 from pynori_core.tools import Compaction, RowCounts, count_rows, scrub
-from pynori_core.writer import Dispatcher, DocumentWriter
+from pynori_core.writer import Dispatcher, DocumentWriter, first_patched_id
 
 from pynori import limits
 from pynori.documents.cold_reads import ColdReads
@@ -52,7 +52,8 @@ from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
-from pynori.errors import DiskFull, Overloaded, PynoriError, from_engine, with_our_errors
+from pynori.documents.validation import Schemas
+from pynori.errors import DatabaseClosed, DiskFull, Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.clock import Clock, SystemClock
@@ -63,6 +64,8 @@ from pynori.runtime.replacement import finish_replacement
 from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.query_memory import QueryMemory
 from pynori.runtime.weak_set import SharedWeakSet
+from pynori.schemas.child import SchemaChild
+from pynori.schemas.schema import Schema
 from pynori.security.keys import Key
 from pynori.security.sealed_temporary import temporary_file
 from pynori.text.filters import lower
@@ -81,6 +84,7 @@ __all__ = [
     "LoadedDocuments", "Outgoing", "StoredDocument", "StreamItem", "Version",
 ]  # fmt: skip
 
+Result = TypeVar("Result")
 PAGE_SIZE_MAX = 2**31 - 1
 REPLICATION_POSITION = "replication/"  # before the database id of a sender
 
@@ -126,6 +130,10 @@ class Database:
         self._growth_refused: str | None = self._writer.growth_refused
         self._size_refused: str | None = None
         self._writes_refused: str | None = None
+        self._schemas: Schemas | None = None
+        self._validations: set[asyncio.Task[Any]] = set()  # of batches that wait for the validator
+        self._schema_child = SchemaChild()
+        self.report_child = SchemaChild()  # reports have their own, so that writes do not wait for them
         self.query_memory = QueryMemory()
         self._loop = asyncio.get_running_loop()
         self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots
@@ -202,6 +210,10 @@ class Database:
             await self._patches.close()
         if self.options.scripts is None:
             self._scripts.close()
+        if self._validations:
+            await asyncio.wait(self._validations)
+        self._schema_child.close()
+        self.report_child.close()
         await self.cold_reads.close()
         await self.contents.stop()
         await self.tombstones.stop()
@@ -605,16 +617,69 @@ class Database:
         batch.separator = self.id_separator
         return batch
 
-    def submit(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
-        """Write a batch as one transaction: all of it or nothing. The batch cannot be used again."""
+    @with_our_errors
+    def enforce_schemas(self, schemas: Mapping[str, Schema]) -> None:
+        """Refuse later puts that do not fit these schemas, which are given by the names of their collections."""
+        if schemas:
+            self._schemas = Schemas(schemas, self._schema_child)
+            self._writer.validate_with(self._schemas.validate, self._schemas.collections)
+        else:
+            self._schemas = None
+            self._writer.validate_with(None, None)
+
+    def patches_under_schema(self, batch: Batch) -> bool:
+        """Return whether the first native patch of a batch is in a collection with a schema, where it is declined."""
+        if self._schemas is None or (id := first_patched_id(batch)) is None:
+            return False
+        try:
+            head = self._reader.head(id)
+        except EngineError:  # the writer declines it for that reason
+            return False
+        return head is not None and self._schemas.covers(head.collection)
+
+    async def validate(self, batch: Batch) -> None:
+        """Raise SchemaViolation if a document of the batch does not fit its schema. Nothing is written."""
+        if self._schemas is None:
+            return
+        if self._schemas.is_quick(batch):
+            self._schemas.validate(batch)
+        else:
+            await self._schemas.validate_in_background(batch)
+
+    def submit(self, batch: Batch, skips_validation: bool = False) -> asyncio.Future[list[CommandResult]]:
+        """Write a batch as one transaction: all of it or nothing. The batch cannot be used again.
+
+        A batch that takes long to validate may be overtaken by later ones.
+        """
         self.owner.check()
         self._check_writable()
+        if self._schemas is not None and not skips_validation and not self._schemas.is_quick(batch):
+            return self._start_validation(self._validate_and_submit(batch))
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
         try:
-            self._writer.submit(batch, future, self._dispatcher)
+            self._writer.submit(batch, future, self._dispatcher, False, skips_validation)
         except EngineError as error:
             raise from_engine(error) from error
         return future
+
+    def _start_validation(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
+        if self._closing is not None:
+            work.close()
+            raise DatabaseClosed(f"the database '{self.name}' is closed")
+        task = self._loop.create_task(work, name=f"schema validation in {self.name}")
+        self._validations.add(task)
+        task.add_done_callback(self._validations.discard)
+        return task
+
+    async def _validate_and_submit(self, batch: Batch) -> list[CommandResult]:
+        schemas = None
+        while schemas is not self._schemas:  # they may change while the batch is being validated
+            schemas = self._schemas
+            await self.validate(batch)
+        return await self.submit(batch, skips_validation=True)
+
+    async def _validate_and_put(self, batch: Batch) -> CommandResult:
+        return (await self._validate_and_submit(batch))[0]
 
     def submit_accepted(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """Submit a batch even if the database has reached its size limit."""
@@ -628,6 +693,8 @@ class Database:
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.put(id, body, expected_change_vector)
+            if self._schemas is not None and not self._schemas.is_quick(batch):
+                return self._start_validation(self._validate_and_put(batch))
             self._writer.submit(batch, future, self._dispatcher, True)
         except EngineError as error:
             raise from_engine(error) from error

@@ -37,7 +37,14 @@ from pynori.documents.revisions import (
     ticks_of,
 )
 from pynori.documents.uploads import Upload
-from pynori.errors import ConcurrencyError, Conflict, OperationFailed, PreconditionFailed, with_our_errors
+from pynori.errors import (
+    ConcurrencyError,
+    Conflict,
+    OperationFailed,
+    PreconditionFailed,
+    SchemaViolation,
+    with_our_errors,
+)
 
 Found = TypeVar("Found")
 
@@ -204,7 +211,7 @@ async def revert_all(
         try:
             if await database.submit(batch):
                 tally.changed += 1
-        except Conflict as error:
+        except (Conflict, SchemaViolation) as error:
             tally.warn(id, f"The document was left unchanged: {error.message}")
 
     async for heads in _newest_heads(database, collections, tally):

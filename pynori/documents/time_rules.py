@@ -101,7 +101,7 @@ class Sweeper:
             if not len(batch):
                 break
             try:
-                await self._database.submit(batch)
+                await self._database.submit(batch, skips_validation=True)  # it changes only metadata
             except Conflict:
                 # Somebody has written one of the documents. Smaller batches get past one that is written all the time.
                 if step == 1:

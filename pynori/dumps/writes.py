@@ -92,7 +92,7 @@ class Writes:
                 self._refused(writes, error)
 
     def _submit(self, batch: Batch) -> None:
-        self.on_loop(lambda: self.database.submit(batch))
+        self.on_loop(lambda: self.database.submit(batch, skips_validation=self.options.is_restore))
 
     def _store(self, writes: Sequence[Write]) -> None:
         batch = Batch()

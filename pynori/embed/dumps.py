@@ -27,6 +27,7 @@ from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.assembly import CONFIGURATIONS
 from pynori.parts.runner import Host, TaskRunner
+from pynori.parts.schemas import DatabaseSchemas
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.clock_watch import ClockWatch
 from pynori.runtime.scheduling.loop_thread import LoopThread
@@ -53,6 +54,8 @@ class OpenFolder:
         database = Database(store, directory, directory.name, DatabaseOptions(key=key), SystemClock())
         self._opened.push_async_callback(database.close)
         await database.tombstones.stop()  # a folder keeps them for `changes` and `watch`
+        self._schemas = DatabaseSchemas(database)
+        self._opened.push_async_callback(self._schemas.close)
         await self._opened.enter_async_context(database.contents.unswept())
         return database
 
@@ -72,7 +75,12 @@ class OpenFolder:
     def import_dump(self, file: IO[bytes], options: DumpOptions, result: DumpResult) -> None:
         """Once for each opening."""
         target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database)
+        self.on_loop(self._follow_schemas)
         run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
+        self.on_loop(self._follow_schemas)  # the dump may have brought others
+
+    async def _follow_schemas(self) -> None:
+        self._schemas.follow(read_configuration(self._directory, self.database.options.key))
 
     def export_dump(self, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
         if data_directory_of(self._directory) is not None:

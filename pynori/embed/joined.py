@@ -413,7 +413,7 @@ class _JoinedOperations:
     def __getattr__(self, name: str) -> Callable[..., Any]:
         if name not in OF_OPERATIONS:
             raise AttributeError(name)
-        more_ms = limits.BACKUP_BY_HOLDER_MS_MAX if name in ("back_up_to", "change_matching") else 0
+        more_ms = limits.BACKUP_BY_HOLDER_MS_MAX if name in ("back_up_to", "change_matching", "validate_schema") else 0
         return lambda *arguments: self._joined._run(
             lambda held: getattr(held.operations, name)(*arguments), lambda way: way.call(name, *arguments), more_ms
         )

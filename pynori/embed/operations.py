@@ -89,6 +89,20 @@ class HeldOperations:
     def configure(self, field: str, value: dict[str, Any]) -> None:
         self._held.parts().configure(field, value)
 
+    def validate_schema(self, order: dict[str, Any]) -> dict[str, Any]:
+        from pynori.documents.schema_report import SchemaScan
+
+        parts = self._held.parts()
+        scan = SchemaScan(parts.database, order)
+
+        async def run() -> dict[str, Any]:
+            await scan.check_schema()
+            async for _ in scan.steps():
+                pass
+            return scan.result()
+
+        return parts.on_loop(run)
+
     @with_our_errors
     def _extend(self, command: ExtensionCommand, batch: Batch | None = None) -> CommandResult:
         command.add(batch := Batch() if batch is None else batch)

@@ -28,6 +28,7 @@ from pynori.errors import DatabaseClosed, InvalidArgument, OperationFailed
 from pynori.parts.assembly import CONFIGURATIONS, Parts
 from pynori.parts.revisions import changed_revisions
 from pynori.parts.runner import Host
+from pynori.parts.schemas import changed_schemas
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.clock_watch import ClockWatch
 from pynori.runtime.problems import Problem
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 CLOSED = "the database is closed"
+# The configurations of which a request may replace the part of one collection.
+PARTIAL_CHANGES = {"Revisions": changed_revisions, "SchemaValidation": changed_schemas}
 Wake = Callable[[], object]
 
 
@@ -172,7 +175,7 @@ class EmbeddedParts:
             raise OperationFailed("this folder belongs to a server, which stores its configuration. Change it there.")
 
         async def change() -> None:
-            new = changed_revisions(self._record.get(field), value) if field == "Revisions" else checked
+            new = PARTIAL_CHANGES[field](self._record.get(field), value) if field in PARTIAL_CHANGES else checked
             if (record := {**self._record, field: new}) != self._record:
                 if directory is not None:
                     save_configuration(directory, record, self.database.options.key)

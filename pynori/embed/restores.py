@@ -45,6 +45,8 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
         with closing(make_store(hidden, restoration.key)) as store:
             restoration.fill(store, hidden / INDEXES)
         save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}), restoration.key)
+        if not isinstance(record.get("SchemaValidation"), dict):  # versions up to 0.2.0 stored any value
+            record = {**record, "SchemaValidation": None}
         if configured := {field: record[field] for field in (*CONFIGURATIONS, RECORD_FIELD) if record.get(field)}:
             save_configuration(hidden, configured, restoration.key)
     return {**restoration.result(), "LeftOut": list(_left_out(restoration))}

@@ -57,6 +57,7 @@ from pynori.http.handlers import (
     restores,
     revision_administration,
     revisions,
+    schemas,
     series,
     series_configuration,
     shards,
@@ -234,6 +235,7 @@ _ROWS: tuple[Route, ...] = (
     whole(
         "POST", "/databases/{db}/admin/revisions/conflicts/config", revision_administration.configure, DATABASE_ADMIN
     ),
+    whole("POST", "/databases/{db}/admin/schema-validation/config", schemas.configure, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/admin/slow-queries", monitor.slow_queries, DATABASE_ADMIN, loads=False),
     Route("DELETE", "/databases/{db}/admin/sorters", code_definitions.delete_sorter, DATABASE_ADMIN),
     whole("PUT", "/databases/{db}/admin/sorters", code_definitions.put_sorters, DATABASE_ADMIN),
@@ -345,6 +347,8 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/revisions/resolved", revisions.resolved, READ),
     audited(whole("POST", "/databases/{db}/revisions/revert", revision_administration.revert, WRITE)),
     whole("POST", "/databases/{db}/revisions/revert/docs", revision_administration.revert_documents, WRITE),
+    Route("GET", "/databases/{db}/schema-validation/config", schemas.get_configuration, READ),
+    whole("POST", "/databases/{db}/schema-validation/validate", schemas.validate, READ),
     audited(raw("POST", "/databases/{db}/smuggler/export", smuggler.export, READ, "stream")),
     audited(Route("POST", "/databases/{db}/smuggler/import", smuggler.import_dump, WRITE, Body.STREAM)),
     audited(Route("POST", "/databases/{db}/smuggler/import/csv", smuggler.import_csv, WRITE, Body.STREAM)),

@@ -15,6 +15,7 @@ from pynori.parts.expiration import TimeRules, checked_configuration, rules_of
 from pynori.parts.part import Part
 from pynori.parts.revisions import REVISION_FIELDS, DatabaseRevisions
 from pynori.parts.runner import Host, TaskRunner
+from pynori.parts.schemas import DatabaseSchemas, checked_schemas
 from pynori.parts.series_policies import SeriesPolicies, checked_series, has_policies
 
 P = TypeVar("P", bound=Part)
@@ -24,6 +25,7 @@ CONFIGURATIONS: Mapping[str, Callable[[Mapping[str, Any]], dict[str, Any]]] = {
     **{rule.record_field: partial(checked_configuration, rule) for rule in TIME_RULES},
     **REVISION_FIELDS,
     "TimeSeries": checked_series,
+    "SchemaValidation": checked_schemas,
 }
 
 
@@ -34,6 +36,7 @@ class Parts:
         self._owner = database.owner
         self._parts: list[Part] = []
         self.tasks = TaskRunner(host, database.name)
+        self.add(DatabaseSchemas(database))
         self.revisions = self.add(DatabaseRevisions(database, self.tasks))
         self.add(TimeRules(database, self.tasks))
         self.add(SeriesPolicies(database, self.tasks))

@@ -55,7 +55,7 @@ def _class(name: str, kind: type, blocking: type | None) -> Iterator[str]:
         elif is_method or isinstance(member, property | cached_property):
             yield f"### {name}.{attribute}"
             if is_method:
-                yield _signature(attribute, member)
+                yield _signature(attribute, member).removesuffix("\n") + "<br>"
             yield _described(f"{name}.{attribute}", member)
     for is_awaited, links in shared.items():
         if links:

@@ -35,6 +35,7 @@ UNUSUAL = {
         "POST ~/subscriptions/try, POST ~/queries/check, "
         "POST ~/queries/page, POST ~/queries/values, "
         "PUT /kv/{key}, DELETE /kv/{key}, POST /admin/alerts/dismiss, POST /session, "
+        "POST ~/schema-validation/validate, "
         "POST /admin/backup-task/delay, POST /admin/replication/conflicts/solver"  # their handlers ask for more
     ),
     "write": "GET ~/hilo/next",

@@ -68,3 +68,8 @@ def test_the_fixtures_leave_nothing(tmp_path: Path) -> None:
     )  # fmt: skip
     assert "3 passed in" in done.stdout and not done.stderr, done.stdout + done.stderr
     assert list(tmp_path.iterdir()) == []
+
+
+def test_the_page_of_schemas() -> None:
+    (block,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/schemas.md").read_text(), re.DOTALL)
+    exec(block, {"__name__": "__main__"})

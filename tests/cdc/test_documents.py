@@ -178,3 +178,15 @@ def test_the_fast_path_of_embedded_rows_gives_the_documents_of_the_general_one(t
     target.ask("RESET", "~/admin/etl?configurationName=legacy")
     target.switch(True)
     target.becomes(lambda: (target.documents("T/"), target.documents("@cdc-orphans/"), target.failures()), fast)
+
+
+def test_a_row_that_does_not_fit_the_schema_fails_alone(target):
+    """Both in the initial load and in the stream."""
+    target.sql("create table t (id int primary key, n int); insert into t values (1, 1), (2, 11)")
+    schema = {"Schema": '{"properties": {"n": {"maximum": 10}}}'}
+    target.ask("POST", "~/admin/schema-validation/config", {"ValidatorsPerCollection": {"T": schema}})
+    target.define(root("t", "id n"))
+    target.holds("T/", {"1": {"id": 1, "n": 1}})
+    target.sql("insert into t values (3, 11), (4, 4)")
+    target.holds("T/", {"1": {"id": 1, "n": 1}, "4": {"id": 4, "n": 4}})
+    target.becomes(lambda: str(target.failures()).count("does not fit the schema"), 2)

@@ -52,6 +52,7 @@ class Disturbances:
             "visit the passing database": self.visit_passing_database,
             "cycle tasks": self.cycle_tasks,
             "resolve conflicts": self.resolve_conflicts,
+            "cycle a schema": self.cycle_schema,
             "swap an index": self.swap_index,
             "connect as a worker": self.connect_as_worker,
             "back up and export": self.back_up_and_export,
@@ -129,6 +130,21 @@ class Disturbances:
             assert receiver.get("replication/conflicts")["TotalResults"] == 0
         delete_database(caller, source)
         delete_database(caller, target)
+
+    def cycle_schema(self, caller):
+        name = own_name()
+        collection = note()["@metadata"]["@collection"]
+        schema = '{"required": ["Title"]}'
+        create_database(caller, name)
+        with caller.at(name) as own:
+            own.save(put("notes/1", note()))
+            own.call(
+                "POST", "admin/schema-validation/config", {"ValidatorsPerCollection": {collection: {"Schema": schema}}}
+            )
+            own.save(put("notes/2", {**note(), "Title": "x" * 300_000}))
+            order = {"Collection": collection, "SchemaDefinition": schema}
+            assert own.finish(own.call("POST", "schema-validation/validate", order))["ErrorCount"] == 1
+        delete_database(caller, name)
 
     def swap_index(self, caller):
         name = own_name()

@@ -193,6 +193,7 @@ CONFIGURATION_REPORTS = [
     "expiration/config",
     "refresh/config",
     "timeseries/config",
+    "schema-validation/config",
     "revisions/bin-cleaner/config",
     "revisions/conflicts/config",
     "replication/conflicts/solver",

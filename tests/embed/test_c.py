@@ -188,3 +188,34 @@ def test_flags_are_asked_for_by_name() -> None:
     python = next(each for each in flags if each.startswith("-DPYNORI_PYTHON="))
     assert bytes(int(each) for each in python.partition("=")[2].split(",")).decode() == sys.executable
     assert run(sys.executable, "-m", "pynori.embed").returncode == 2
+
+
+PUT = """
+#include <stdio.h>
+#include <string.h>
+#define PYNORI_IMPLEMENTATION
+#include <pynori.h>
+int main(int count, char **words) {
+    pynori_database *database;
+    pynori_error error;
+    if (count != 3 || pynori_start(NULL) || pynori_open(words[1], NULL, &database, NULL)) return 1;
+    puts(pynori_put(database, "", 0, words[2], strlen(words[2]), NULL, 0, NULL, &error) ? error.message : "stored");
+    return pynori_close(database, NULL);
+}
+"""
+
+
+def test_a_put_into_a_collection_with_a_schema_is_refused(tmp_path: Path) -> None:
+    """It cannot be validated. Other collections take puts, also one that had a schema before."""
+    with pynori.open(tmp_path / "db") as db:
+        for name in ("Users", "Former"):
+            db.collection(name).set_schema({})
+        db.collection("Former").remove_schema()
+    (tmp_path / "put.c").write_text(PUT)
+    program = compile_program(tmp_path / "put.c", tmp_path / "put")
+
+    def put(collection: str) -> str:
+        return bare(str(program), str(tmp_path / "db"), f'{{"@metadata":{{"@collection":"{collection}"}}}}').stdout
+
+    assert "'USERS' has a schema" in put("USERS")
+    assert put("Former") == put("Others") == "stored\n"

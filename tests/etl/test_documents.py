@@ -143,6 +143,16 @@ def test_a_document_that_the_target_refuses_fails_alone(db, target):
     assert target.documents() == db.documents()
 
 
+def test_a_document_that_does_not_fit_the_schema_of_the_target_fails_alone(db, target):
+    schema = {"Schema": '{"properties": {"N": {"not": {"const": 7}}}}'}
+    target.call("POST", "/admin/schema-validation/config", {"ValidatorsPerCollection": {"Orders": schema}})
+    db.put_all({f"orders/{n}": {"N": n} for n in range(20)})
+    feed(db, target, "loadToOrders(this)")
+    db.settle()
+    assert len(target.documents()) == 19
+    assert list(db.failures()) == ["orders/7"]
+
+
 @pytest.fixture
 def intercept(monkeypatch, target):
     """Return a function that installs a hook for each batch sent to the target. A true result replaces the response."""

@@ -58,6 +58,12 @@ CASES = [
         lambda n, id: {"MinimumRevisionsToKeep": n},
     ),
     ("revisions-bin", "", f"POST {DB}/admin/revisions/bin-cleaner/config", lambda n, id: {"CleanerFrequencyInSec": n}),
+    (
+        "schemas",
+        "",
+        f"POST {DB}/admin/schema-validation/config",
+        lambda n, id: {"ValidatorsPerCollection": {"As": {"Schema": f'{{"maxProperties": {n}}}'}}},
+    ),
     ("expiration", "", f"POST {DB}/admin/expiration/config", lambda n, id: {"DeleteFrequencyInSec": n}),
     ("refresh", "", f"POST {DB}/admin/refresh/config", lambda n, id: {"RefreshFrequencyInSec": n}),
     ("data-archival", "", f"POST {DB}/admin/data-archival/config", lambda n, id: {"ArchiveFrequencyInSec": n}),

@@ -63,9 +63,9 @@ def test_a_write_during_a_sweep_wins(run, open_api, monkeypatch) -> None:
                 await put(api, id, "@expires", "2030-01-01")
             await sweeper.sweep(NOON, 0)
 
-            async def overtaken(batch: Any) -> Any:
+            async def overtaken(batch: Any, **options: bool) -> Any:
                 await put(api, "a", "@expires", "2031-01-01")
-                return await submit(batch)
+                return await submit(batch, **options)
 
             monkeypatch.setattr(database, "submit", overtaken)
             assert await sweeper.sweep(NOON, 100) == 1

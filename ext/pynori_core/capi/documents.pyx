@@ -21,8 +21,8 @@ from pynori_core.documents cimport (
     STORE_FORKED, VECTOR_TEXT_MAX, Command, CommandFailure, CommandParts, DatabaseState, DocumentTables, Hints, Item,
     ResultHeader, Snapshot, VectorEntry, Walk, batch_room, builder_borrow, builder_return, command_blamed,
     command_collection, command_dates, command_make, hints_init, hints_release, identifier_key, identifier_random,
-    item_write, snapshot_find, snapshot_view, state_read, store_make_tables, store_read_tables, tables_bind, tag_parse,
-    vector_format, walk_collection, walk_items, walk_next, walk_prefix, walk_recent,
+    item_write, position_read, snapshot_find, snapshot_view, state_read, store_make_tables, store_read_tables,
+    tables_bind, tag_parse, vector_format, walk_collection, walk_items, walk_next, walk_prefix, walk_recent,
 )
 from pynori_core.encoding cimport JSON_DOCUMENT, JSON_FINITE, Builder, json_parse
 from pynori_core.storage cimport (
@@ -44,6 +44,7 @@ cdef extern from "pynori_scan.h" nogil:
 
 cdef enum:
     PATH_BYTES_MAX = 4096
+    SCHEMA_PREFIX_SIZE = 8             # of "schemas/"
     SHOWN_BYTES_MAX = 256              # of each text in the message of a conflict
 
 cdef struct Database:
@@ -52,6 +53,7 @@ cdef struct Database:
     Merger* merger
     uint64_t users                     # atomic
     uint32_t closing                   # StoreClosing, atomic
+    uint64_t schemas_mark              # the position "schemas" (pynori/documents/TABLES.md); 0: there is no schema
     Hints hints
     ForkMark fork_mark
 
@@ -241,6 +243,42 @@ cdef int open_env(const char* path, const pynori_options* given, uint32_t tag, D
     return code if code != OK else store_make_tables(database.env, database_id, tag, &database.tables, error)
 
 
+cdef int mark_read(Database* database, const uint8_t* key, size_t key_size, uint64_t* mark,
+                   ErrorDetail* error) noexcept nogil:
+    """Read a position. One that was never set is 0."""
+    cdef Snapshot snapshot
+    cdef int code = env_begin_read(database.env, &snapshot.txn)
+    mark[0] = 0
+    if code == OK:
+        tables_bind(&database.tables, &snapshot.txn, &snapshot.tables)
+        code = position_read(&snapshot.tables, key, key_size, mark)
+        env_end_read(&snapshot.txn)
+    if code == OK or code == E_NOT_FOUND:
+        return OK
+    error_set(error, code, b"cannot read which collections have a schema")
+    return code
+
+
+cdef int check_no_schema(Database* database, const CommandParts* parts, ErrorDetail* error) noexcept nogil:
+    """Refuse a put into a collection with a schema, since the validator is not a part of the engine."""
+    cdef uint8_t key[SCHEMA_PREFIX_SIZE + ID_KEY_SIZE_MAX]
+    cdef uint64_t mark
+    cdef size_t size
+    cdef int code
+    if database.schemas_mark == 0 or parts.collection_size > ID_SIZE_MAX - SCHEMA_PREFIX_SIZE:
+        return OK
+    memcpy(key, b"schemas/", SCHEMA_PREFIX_SIZE)
+    size = SCHEMA_PREFIX_SIZE + identifier_key(parts.collection, parts.collection_size, key + SCHEMA_PREFIX_SIZE)
+    if size > ID_KEY_SIZE_MAX:
+        return OK
+    code = mark_read(database, key, size, &mark, error)
+    if code != OK or mark != database.schemas_mark:
+        return code
+    error_set(error, E_INVALID, b"collection '%.*s' has a schema, which the C API cannot validate. Write to it with "
+              b"pynori.open.", <int>min(parts.collection_size, 60), <const char*>parts.collection)
+    return E_INVALID
+
+
 cdef int database_open(const char* path, const pynori_options* given, pynori_database** opened,
                        pynori_error* error) noexcept nogil:
     cdef Database* database
@@ -266,6 +304,8 @@ cdef int database_open(const char* path, const pynori_options* given, pynori_dat
     hints_init(&database.hints)
     error_clear(&detail)
     code = open_env(path, &options, tag, database, &detail)
+    if code == OK:
+        code = mark_read(database, <const uint8_t*>b"schemas", 7, &database.schemas_mark, &detail)
     if code == OK:
         database.merger = merger_create(database.env, &database.tables)
         if database.merger == NULL:
@@ -525,6 +565,8 @@ cdef int batch_add_put(OpenBatch* batch, const char* id, size_t id_size, const c
         memset(&parts, 0, sizeof(CommandParts))
         parts.kind = COMMAND_PUT
         command_collection(builder, &parts.collection, &parts.collection_size)
+        code = check_no_schema(batch.database, &parts, &detail)
+    if code == OK:
         parts.body = builder.data
         parts.body_size = builder.size
         code = batch_add(batch, &parts, id, id_size, expected, expected_size, error)

@@ -25,8 +25,12 @@ cdef class DocumentWriter:
     cdef Merger* merger                # NULL: closed
     cdef DocumentStore store           # entered as long as merger is there
     cdef public object growth_refused  # None, or why batches that carry documents are refused: no room on the disk
+    cdef object validate               # None, or a function that gets a batch, and raises to refuse it
+    cdef object validated              # None, or the CollectionFilter that says which batches it gets
+    cdef dict filter_keys              # each value that Writer.validated_keys has had, since it may still be read
     cdef uint32_t inside               # calls under way, atomic; the merger is destroyed when there are none
     cdef Merger* enter(self) except NULL
-    cdef UserTxn* hand_over(self, Batch batch) except NULL
+    cdef UserTxn* hand_over(self, Batch batch, bint skips_validation) except NULL
     cdef object execute_for(self, Batch batch, UserAnswer answer)
-    cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer) except -1
+    cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
+                        bint skips_validation) except -1

@@ -199,6 +199,7 @@ cdef class DocumentWriter:
     def __cinit__(self, DocumentStore store not None):
         store_enter_or_raise(store)
         self.store = store
+        self.filter_keys = {}
         self.merger = merger_create(store.env, &store.tables)
         if self.merger == NULL:
             store_leave(store)
@@ -231,12 +232,15 @@ cdef class DocumentWriter:
             raise refusal(E_CLOSED)
         return merger
 
-    cdef UserTxn* hand_over(self, Batch batch) except NULL:
+    cdef UserTxn* hand_over(self, Batch batch, bint skips_validation) except NULL:
         """The batch's records as a user transaction; the batch is used up."""
         cdef UserTxn* user
         if self.growth_refused is not None and batch.body_bytes != 0:
             raise DiskFull(self.growth_refused)
         batch.check_handed_over()
+        if self.validated is not None and not skips_validation:
+            if (<CollectionFilter>self.validated).selected_size(batch):
+                self.validate(batch)
         user = user_create(batch.records.data, batch.records.size, <unsigned int>batch.count)
         if user == NULL:
             raise MemoryError
@@ -244,7 +248,8 @@ cdef class DocumentWriter:
         output_init(&batch.records, batch.records.limit_bytes)
         return user
 
-    def submit(self, Batch batch not None, future not None, Dispatcher dispatcher not None, bint single=False):
+    def submit(self, Batch batch not None, future not None, Dispatcher dispatcher not None, bint single=False,
+               bint skips_validation=False):
         """Queue a batch; the future gets the list of its CommandResults (single: the only one), or an exception.
 
         To be called on the dispatcher's loop. Raises: Busy, Closed; the batch is used up all the same.
@@ -252,19 +257,20 @@ cdef class DocumentWriter:
         if batch.count == 0 and not batch.handed_over:
             future.set_result([])
         else:
-            self.submit_for(batch, future, dispatcher, ANSWER_SINGLE if single else ANSWER_LIST)
+            self.submit_for(batch, future, dispatcher, ANSWER_SINGLE if single else ANSWER_LIST, skips_validation)
 
     def submit_frame(self, Batch batch not None, future not None, Dispatcher dispatcher not None):
         """As submit, of a batch that a frame was added to; the future gets an Applied."""
-        self.submit_for(batch, future, dispatcher, ANSWER_APPLIED)
+        self.submit_for(batch, future, dispatcher, ANSWER_APPLIED, True)
 
-    cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer) except -1:
+    cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
+                        bint skips_validation) except -1:
         """Queue a batch for a future."""
         cdef UserTxn* user
         cdef Merger* merger = self.enter()
         cdef int code
         try:
-            user = self.hand_over(batch)
+            user = self.hand_over(batch, skips_validation)
             user.answer = answer
             user.sink = &dispatcher.sink
             user.owner = <void*>owner
@@ -296,7 +302,7 @@ cdef class DocumentWriter:
         try:
             if batch.count == 0:
                 return []
-            user = self.hand_over(batch)
+            user = self.hand_over(batch, answer == ANSWER_APPLIED)
             with nogil:
                 code = merger_execute(merger, user)
         finally:
@@ -334,7 +340,7 @@ cdef class DocumentWriter:
             for batch in batches:
                 if batch.count == 0:
                     continue
-                user = self.hand_over(batch)
+                user = self.hand_over(batch, False)
                 user.sink = &sink
                 if last == NULL:
                     first = user
@@ -357,6 +363,25 @@ cdef class DocumentWriter:
         if failure is not None:
             raise failure
         return committed
+
+    def validate_with(self, validate, CollectionFilter collections):
+        """Call `validate(batch)` for each batch that puts into `collections`, and decline patches there.
+
+        Both are None to end this.
+        """
+        cdef Merger* merger = self.enter()
+        cdef void* keys = NULL
+        try:
+            if collections is not None:
+                kept = self.filter_keys.setdefault(collections.keys, collections.keys)
+                keys = <char*>kept
+            while not compare_swap_pointer(&merger.writer.validated_keys,
+                                           atomic_load_pointer(&merger.writer.validated_keys), keys):
+                pass
+            self.validate = validate
+            self.validated = collections
+        finally:
+            atomic_add32(&self.inside, <uint32_t>-1)
 
     def limit_ages(self, uint64_t ticks):
         """Revisions do not age beyond this time, so a clock that jumps removes none of them. 0: no limit."""

@@ -2,15 +2,16 @@
 
 The writer knows only the common case. It declines a document that is missing, large, or in conflict, and whatever the
 patch's own function declines. That refuses the batch, and its owner prepares it the general way. There, a document that
-the same batch has written has no change vector yet, so a patch of it is declined wherever that could show.
+the same batch has written has no change vector yet, so a patch of it is declined wherever that could show. A change in
+a collection with a schema is declined too, because the validator needs the GIL.
 """
 
 from libc.string cimport memchr, memcpy
 
-from pynori_core.base cimport E_INVALID, OK, Output, error_set, output_init, output_release
+from pynori_core.base cimport E_INVALID, OK, Output, atomic_load_pointer, error_set, output_init, output_release
 from pynori_core.documents cimport (
-    COMMAND_CHECK, EXPECT_ANY, FORM_FULL, Command, CommandFailure, Item, ResultHeader, command_decode, item_vector,
-    item_write,
+    COMMAND_CHECK, EXPECT_ANY, FORM_FULL, Batch, Command, CommandFailure, Item, ResultHeader, command_decode,
+    item_vector, item_write,
 )
 from pynori_core.storage cimport PAGE_SIZE, Env
 
@@ -28,6 +29,18 @@ cdef enum:
     PATCHED_BYTES_MAX = 65536          # of a stored document
     PATCH_RESULTS_BYTES_MAX = 524288   # of the results of a batch before a patch
     PATCH_TXN_BYTES_MAX = 33554432     # of the pages that the transaction has changed before a patch
+
+
+def first_patched_id(Batch batch not None):
+    """Return the id of the first document that a batch patches, or None."""
+    cdef size_t position = 0
+    cdef Command command
+    while position < batch.records.size:
+        command_decode(batch.records.data + position, &command)
+        if command.header.kind == COMMAND_PATCH:
+            return (<const char*>command.id)[:command.header.id_size].decode()
+        position += command.header.size
+    return None
 
 
 cdef int patch(Writer* writer, const Command* command, Output* results, CommandFailure* failure) noexcept nogil:
@@ -60,6 +73,7 @@ cdef int patch_apply(Writer* writer, const Command* command, const PatchOrder* o
                      const Item* item, Output* results, CommandFailure* failure) noexcept nogil:
     """The result is that of a put. For a document that stays as it is, it is a check with what is stored."""
     cdef size_t start = results.size
+    cdef const uint8_t* validated_keys = <const uint8_t*>atomic_load_pointer(&writer.validated_keys)
     cdef Output records
     cdef Command made
     cdef int outcome, code
@@ -67,7 +81,10 @@ cdef int patch_apply(Writer* writer, const Command* command, const PatchOrder* o
     outcome = order.apply(command, &writer.tables, item, &records)
     if outcome == PATCH_CHANGED:
         command_decode(records.data, &made)
-        code = put(writer, &made, results, failure)
+        if validated_keys != NULL and is_in_collections(validated_keys, &made):
+            code = patch_decline(failure)
+        else:
+            code = put(writer, &made, results, failure)
     elif outcome == PATCH_DECLINED or item.header.user_txn == writer.user_txn:
         code = patch_decline(failure)
     else:

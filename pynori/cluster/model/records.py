@@ -103,6 +103,12 @@ def check_name(name: object) -> str:
     return name
 
 
+def has_schemas(record: Record) -> bool:
+    """Return whether a record has schemas that are not disabled as a whole. An earlier node would ignore them."""
+    schemas = record.get("SchemaValidation")
+    return isinstance(schemas, dict) and not schemas.get("Disabled") and bool(schemas.get("ValidatorsPerCollection"))
+
+
 def checked_lock_mode(lock_mode: object) -> str:
     """Raises: InvalidArgument."""
     if lock_mode not in _LOCK_MODES:

@@ -15,6 +15,7 @@ from pynori import limits
 from pynori.cluster.commands import levels, removals
 from pynori.cluster.model import shard_table, topology
 from pynori.cluster.model.hand_over import Terms, note_departures
+from pynori.cluster.model.records import has_schemas
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.state import ClusterState, identity
 from pynori.cluster.state.questions import answer_with, ask_node, lacks_operation
@@ -99,7 +100,8 @@ class Nodes:
         def check() -> None:
             if state.topology_id != topology_id:
                 raise OperationFailed("this node was removed from its cluster meanwhile. Use one of the members.")
-            levels.check_newcomer(state.used_level, level, url)
+            needed_level = levels.LEVEL if any(map(has_schemas, state.tables["records"].values())) else 0
+            levels.check_newcomer(max(state.used_level, needed_level), level, url)
 
         check()
         if self.admit is not None:

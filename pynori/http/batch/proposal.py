@@ -28,7 +28,8 @@ class Proposal:
         self._transactions_id = transactions_id
         self._rand = rand
         self._separator = database.id_separator
-        self._check = database.batch()  # refuses what no instance could apply, before anybody has agreed to it
+        # It is never written. It serves to refuse what no instance could or should apply, before the cluster agrees.
+        self.trial = database.batch()
 
     def put(self, id: str, document: bytes, seen: Sequence[str | None]) -> None:
         """Write a document; "": the server makes its id. seen: change vectors that the client knows of it."""
@@ -36,13 +37,13 @@ class Proposal:
         if id.endswith(self._separator) and not any(seen):  # with a change vector, it names a stored document
             raise incomplete_id(id, self._separator)
         id = id or guid(self._rand)
-        self._check.put(id, document)
+        self.trial.put(id, document)
         self.documents.append({"id": id, "document": document.decode(), "guard": self._guard_index(id, seen)})
 
     def delete(self, id: str, seen: Sequence[str | None]) -> None:
         """Delete a document; whatever its version, when the client names none."""
         check_id(id)
-        self._check.delete(id)
+        self.trial.delete(id)
         guard = None if all(vector is None for vector in seen) else self._guard_index(id, seen)
         self.documents.append({"id": id, "document": None, "guard": guard})
 

@@ -153,6 +153,7 @@ DATABASE_KINDS: dict[str, Kind] = {
     "refresh": Kind(partial(_record_field, "Refresh"), READ),
     "revisions": Kind(partial(_record_field, "Revisions"), READ),
     "revisions-bin": Kind(partial(_record_field, "RevisionsBin"), READ),
+    "schemas": Kind(partial(_record_field, "SchemaValidation"), READ),
     "settings": Kind(partial(_record_field, "Settings"), DATABASE_ADMIN, has_secrets=True),
     "sorter": Kind(partial(_record_entry, "Sorters"), READ, _CODE_COMMANDS, is_named=True),
     "subscription": Kind(_subscription, READ, ("subscription.update", "subscription.delete"), is_named=True),

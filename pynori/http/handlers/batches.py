@@ -103,6 +103,8 @@ def post_save(request: Request, database: Database, save: Save, receipt: Receipt
     if save.has_patches:
         if database.growth_refused or database.size_refused:  # a patch that changes nothing still passes
             return run(request, database, parse(request.body), receipt)
+        if database.patches_under_schema(save.batch):  # saves the round trip to the writer, which would decline it
+            return run(request, database, parse(request.body), receipt)
         if not database.patches.is_calm.is_set():
             return submit_later()
     return post_planned(request, submit)

@@ -35,6 +35,7 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
         for place, id in (await resolve_all_repeatably(request, found.database, names, beside)).items():
             commands[place].id = id
     await gil.run(is_long, partial(propose_all, commands, proposal))
+    await found.database.validate(proposal.trial)
     documents = proposal.documents
     agreement = server.state.transactions.propose(
         request.database_name, proposal.values, documents, not request.flag("disableatomicdocumentwrites"),

@@ -68,7 +68,8 @@ _LISTS_OF_NODES = ("Members", "Promotables", "Rehabs", "PriorityOrder")  # in th
 LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Parts of a record without secrets, in which users may give any name to a field or a collection.
 DEFINITIONS = (
-    "Indexes", "AutoIndexes", "IndexesHistory", "RollingIndexes", "Revisions", "TimeSeries", "ConflictSolverConfig"
+    "Indexes", "AutoIndexes", "IndexesHistory", "RollingIndexes", "Revisions", "TimeSeries", "ConflictSolverConfig",
+    "SchemaValidation",
 )  # fmt: skip
 
 

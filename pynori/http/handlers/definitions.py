@@ -180,6 +180,7 @@ CHANGES: dict[tuple[str, str], Change] = {
     ("POST", "/databases/{db}/admin/revisions/bin-cleaner/config"): Change("revisions-bin"),
     ("POST", "/databases/{db}/admin/revisions/config"): Change("revisions"),
     ("POST", "/databases/{db}/admin/revisions/conflicts/config"): Change("conflict-revisions"),
+    ("POST", "/databases/{db}/admin/schema-validation/config"): Change("schemas"),
     ("DELETE", "/databases/{db}/admin/sorters"): Change("sorter", in_query("name")),
     ("PUT", "/databases/{db}/admin/sorters"): Change("sorter", only_item("Sorters")),
     ("DELETE", "/databases/{db}/admin/tasks"): Change("task", in_query("id")),

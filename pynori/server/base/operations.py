@@ -27,6 +27,10 @@ CLIENT_CLASSES = {
     "UpdateByQuery": ("Documents.Operations.DeterminateProgress", BULK_RESULT),
     "DatabaseRevert": ("Documents.Operations.Revisions.RevertResult",) * 2,
     "EnforceRevisionConfiguration": ("Documents.Operations.Revisions.EnforceConfigurationResult",) * 2,
+    "ValidateSchema": (
+        "Documents.Operations.SchemaValidation.ValidateSchemaProgress",
+        "Documents.Operations.SchemaValidation.ValidateSchemaResult",
+    ),
     "DatabaseBackup": ("Documents.Operations.Backups.BackupProgress", "Documents.Operations.Backups.BackupResult"),
     "DatabaseRestore": ("ServerWide.Operations.RestoreProgress", "ServerWide.Operations.RestoreResult"),
     "DatabaseCompact": ("", "ServerWide.Operations.CompactionResult"),

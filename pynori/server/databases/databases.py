@@ -49,6 +49,7 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.databases.record_checks import checked_record
 from pynori.server.databases.removal import Removal
+from pynori.server.databases.schema_support import require_schema_support
 from pynori.server.process import open_files
 
 T = TypeVar("T")
@@ -137,6 +138,7 @@ class Databases(OpenDatabases):
         name = check_name(record.get("DatabaseName"))
         record = {**checked_record(record), **checked_tasks(record)}
         check_versions(self._state, record)
+        await require_schema_support(self._state, record.get("SchemaValidation"))
         if self.is_closing:
             raise Unavailable("the server is stopping")
         self._refuse_restoring(name)

@@ -13,6 +13,7 @@ from pynori.indexes.settings import check_database_settings
 from pynori.indexes.tables import checked_tables
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
+from pynori.parts.schemas import checked_schemas
 from pynori.parts.series_policies import checked_series
 from pynori.server.base.bodies import (
     NAMED_OBJECTS,
@@ -53,6 +54,8 @@ def checked_record(given: Mapping[str, Any]) -> Record:
     record = _typed_record({field: each for field, each in given.items() if field not in (RESTORING_ON, RESTORED_AT)})
     _refuse_missing_features(record)
     check_separator(record.get("Client") or {})
+    if record.get("SchemaValidation") is not None:
+        record["SchemaValidation"] = checked_schemas(record["SchemaValidation"])
     return {**record, "RollingIndexes": {}, **checked_tables(record)}
 
 

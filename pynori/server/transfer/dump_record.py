@@ -22,6 +22,7 @@ from pynori.errors import InvalidArgument
 from pynori.indexes.settings import SETTING_NAMES
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
+from pynori.parts.schemas import checked_schemas
 from pynori.parts.series_policies import checked_series
 from pynori.server.base.bodies import NAMED_OBJECTS, OBJECT, OBJECTS, FieldType, typed
 from pynori.server.databases import code_checks
@@ -32,6 +33,7 @@ from pynori.server.databases.record_checks import (
     checked_connection_string,
     checked_settings,
 )
+from pynori.server.databases.schema_support import require_schema_support
 from pynori.server.server import Server
 from pynori.server.tasks.etl.kinds import KINDS, etl_tasks
 from pynori.server.tasks.etl.pipeline import STEERING
@@ -43,6 +45,7 @@ CONFIGURATIONS: dict[str, Callable[[Any], Any]] = {
     **REVISION_FIELDS,
     **{rule.record_field: partial(checked_configuration, rule) for rule in TIME_RULES},
     "TimeSeries": checked_series,
+    "SchemaValidation": checked_schemas,
     "Client": checked_client,
 }
 CODE = ("Analyzers", "Sorters")
@@ -101,7 +104,10 @@ class RecordImport:
         if not self._options.is_admin:
             raise InvalidArgument("only a database admin may import it")
         if field in CONFIGURATIONS:
-            await self._set(field, CONFIGURATIONS[field](_typed(field, value, OBJECT)))
+            configuration = CONFIGURATIONS[field](_typed(field, value, OBJECT))
+            if field == "SchemaValidation" and not self._options.is_restore:
+                await require_schema_support(self._state, configuration)
+            await self._set(field, configuration)
         elif field == SOLVER:
             rules = await asyncio.to_thread(code_checks.checked_solver, _typed(field, value, OBJECT), self._scripts)
             await self._set(field, rules)

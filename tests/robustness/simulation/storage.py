@@ -270,7 +270,14 @@ class Writer:
     def growth_refused(self, reason: str | None) -> None:
         self.real.growth_refused = reason
 
-    def submit(self, batch: Batch, future: asyncio.Future[Any], dispatcher: Dispatcher, single: bool = False) -> None:
+    def submit(
+        self,
+        batch: Batch,
+        future: asyncio.Future[Any],
+        dispatcher: Dispatcher,
+        single: bool = False,
+        skips_validation: bool = False,  # no simulated database has a schema
+    ) -> None:
         if len(batch) == 0:
             future.set_result([])
         else:
