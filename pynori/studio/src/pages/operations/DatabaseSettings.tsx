@@ -1,4 +1,4 @@
-// The settings of a database: revisions, expiration, refresh, archival, limits and clients, and its whole record.
+// The settings of a database: revisions, expiration, refresh, archival, schemas, limits and clients, and its record.
 import { checkbox, parseCount } from "../../formValues";
 import type { Json } from "../../json";
 import { chosenTab, Heading, Pending, Tabs } from "../../parts/basics";
@@ -10,6 +10,7 @@ import { useStoredDefinition } from "../../parts/storedDefinition";
 import { databasePath, post, useAnswer } from "../../server";
 import { may } from "../../session";
 import { RevisionRules } from "./RevisionRules";
+import { Schemas } from "./Schemas";
 
 interface Props {
   database: string;
@@ -171,7 +172,7 @@ function DatabaseRecord({ database }: Props) {
   return <Loaded answer={answer}>{(record) => <JsonView value={record} />}</Loaded>;
 }
 
-const VIEWS = { Revisions: RevisionRules, Expiration, Limits, Clients, Record: DatabaseRecord };
+const VIEWS = { Revisions: RevisionRules, Expiration, Schemas, Limits, Clients, Record: DatabaseRecord };
 
 export function DatabaseSettings({ database }: Props) {
   const View = VIEWS[chosenTab(Object.keys(VIEWS)) as keyof typeof VIEWS];
