@@ -25,6 +25,15 @@ DECIMAL_DIGITS = 18
 DEPTH_MAX = 160  # PROGRAM_DEPTH_MAX
 VARIABLES_MAX = 1024  # PROGRAM_VARIABLES_MAX
 
+# The members of the records that have an order: versions and tuples. The engine knows them by a bit of their shape.
+ORDERED_RECORDS = (
+    ("Major", "Minor", "Build", "Revision"),
+    ("Item1", "Item2"),
+    ("Item1", "Item2", "Item3"),
+    ("Item1", "Item2", "Item3", "Item4"),
+)
+ORDERED_SHAPE = 1 << 30
+
 
 class TooDeep(ValueError):
     """The tree is nested deeper than a program may be."""
@@ -181,6 +190,8 @@ class _Writer:
             for name, child in node.fields:
                 words += [self.text(name), self.write(child, depth + 1)]
             shape = self.shapes.setdefault(tuple(words[::2]), len(self.shapes))
+            if tuple(name for name, _ in node.fields) in ORDERED_RECORDS:
+                shape |= ORDERED_SHAPE
             return self.add("record", node, self.list(words)[0], len(node.fields), shape)
         children = node.items if isinstance(node, tree.Array | tree.Block) else node.arguments
         operands = [self.write(child, depth + 1) for child in children]

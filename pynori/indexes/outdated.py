@@ -21,7 +21,8 @@ _CHANGED_IN_4: Final = re.compile(
 _MAKES_LISTS: Final = re.compile(
     r"\[\s*\]|List\b|ToArray|\.(?:Split|Append|Prepend)\b|\b[Ss]elect\b.*\b[Ss]elect", re.DOTALL
 )
-# Constructs by which C# may order tuples.
+# Constructs by which C# may make records that are ordered, and by which it may order them.
+_MAKES_ORDERED_RECORDS: Final = re.compile(r"Tuple|\b(?:Item1|Revision)\b")
 _ORDERS: Final = re.compile(r"(?i:order|sort)|\b(?:Min|Max|Compare)")
 
 
@@ -62,4 +63,5 @@ def _differs_in_5(definition: Mapping[str, Any]) -> bool:
         return any("[]." in path for path in paths)
     static = IndexDefinition.from_json(definition, "")
     texts = " ".join((*static.maps, static.reduce or "", *static.additional_sources.values()))
-    return static.reduce_creates_fields or ("Tuple" in texts and _ORDERS.search(texts) is not None)
+    may_order_records = bool(_MAKES_ORDERED_RECORDS.search(texts) and _ORDERS.search(texts))
+    return static.reduce_creates_fields or may_order_records

@@ -28,10 +28,15 @@ COUNT_FIELD: Final = "@count"  # of a partial result: how many mapped rows it st
 NATIVE: Final = Option("Native", "")  # the class of the engine's functions, which only the library can name
 ENGLISH: Final = Option("the culture en-US", "en-US")
 FIELD_OPTIONS: Final = frozenset(("Storage", "Indexing", "TermVector"))  # members of CreateFieldOptions
-# The ways in which a definition gets an instance of one of these classes.
+# The ways in which a text may get an instance of one of these classes.
 MAKES_INSTANCE: Final = re.compile(
     r"\bnew\s+(?:System\.)?(Uri|Version)\b|\b(Uri|Version|TimeZoneInfo)\.(?:TryCreate|TryParse|Parse|Find\w+|Utc)\b"
 )
+# The methods of the library that make one.
+CLASS_MADE_BY: Final = {
+    "new Uri": "Uri", "try Uri": "Uri", "new Version": "Version", "try Version": "Version", "Version.Parse": "Version",
+    "TimeZoneInfo.FindSystemTimeZoneById": "TimeZoneInfo",
+}  # fmt: skip
 # The arguments `stored` and `analyzed` of CreateField as its options.
 FIELD_FLAGS: Final = library.Method(
     ("stored", "analyzed"),
@@ -51,6 +56,7 @@ class CallLowering(Scope):
         self.has_regex = "Regex" in text  # so any value may be one
         self.later_keys: set[str] = set()  # the parameters of ThenBy
         self.instance_classes: set[str] = set()  # those of MAKES_INSTANCE, so any value may be of them
+        self.made_classes: set[str] = set()  # those of which the code that was lowered does make instances
         self.note_instances(text)
 
     def note_instances(self, text: str) -> None:
@@ -59,7 +65,7 @@ class CallLowering(Scope):
     def property_of(self, target: Value, name: str, place: Place) -> Value:
         """A member of a value. If that may be a Uri or a time zone, which are strings, it decides at run time."""
         may_be_hosted = any(name in host.STRING_MEMBERS.get(class_, ()) for class_ in self.instance_classes)
-        if not may_be_hosted or isinstance(target, Known) or target == Variable(tree.INPUT):
+        if not may_be_hosted or isinstance(target, Known) or is_document_path(target):
             return self.member(target, name, place)
         owner = Variable(self.fresh("owner"))
         is_string = tree.Call("starts_with", (owner, Literal("")), terms=True)
@@ -72,7 +78,11 @@ class CallLowering(Scope):
     def from_library(self, name: str, arguments: Sequence[Value], place: Place) -> Value | None:
         key = (name, *map(_kind, arguments))
         method = library.METHODS.get(key) or library.INNER_METHODS.get(key)
-        return None if method is None else self.expand(method, arguments, place)
+        if method is None:
+            return None
+        if name in CLASS_MADE_BY:
+            self.made_classes.add(CLASS_MADE_BY[name])
+        return self.expand(method, arguments, place)
 
     def expand(self, method: library.Method, arguments: Sequence[Value], place: Place) -> Value:
         """The body of a method. An argument that it reads several times is computed into a variable first."""
@@ -340,3 +350,10 @@ def _is_format(pattern: Literal) -> bool:
             compile(tree.Call("to_string", (functions.DEFAULTS[type_], pattern))).value(Document.from_python({}))
             return True
     return False
+
+
+def is_document_path(value: Value) -> bool:
+    """Return whether a value is a document or a part of one, and so no instance of a class."""
+    while isinstance(value, Member | tree.Index):
+        value = value.source
+    return isinstance(value, tree.Load) or value == Variable(tree.INPUT)

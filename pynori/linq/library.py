@@ -89,11 +89,17 @@ _BYTES: Final = {
     **{f"{name}.HashData(bytes)": f"{name}.Create().ComputeHash(bytes)" for name in HASHES},
 }  # fmt: skip
 
-# A TimeZoneInfo is its id. The local zone is UTC. ISO 8601 has 27 characters, then a Z or six more for an offset.
+# The format "o" writes the clock with a fixed width. Then comes nothing, a Z for UTC, or an offset.
+_CLOCK_SIZE: Final = len("2024-07-01T22:30:00.0000000")
+_IS_INSTANT: Final = f'(at.ToString("o").Length > {_CLOCK_SIZE})'
+_IS_CLOCK: Final = f'(at.ToString("o").Length == {_CLOCK_SIZE})'
+_HAS_OFFSET: Final = f'(at.ToString("o").Length > {_CLOCK_SIZE + len("Z")})'
+
+# A TimeZoneInfo is its id. The local zone is UTC.
 _ZONES: Final = {
     "TimeZoneInfo.FindSystemTimeZoneById(id)": 'Native.host("zone_id", id)',
     "TimeZoneInfo.ConvertTime(at, zone)":
-        """at.ToString("o").Length > 28 ? at.ToOffset(zone.GetUtcOffset(at))
+        f"""{_HAS_OFFSET} ? at.ToOffset(zone.GetUtcOffset(at))
         : TimeZoneInfo.ConvertTimeFromUtc(at, zone)""",
     "TimeZoneInfo.ConvertTime(at, source, zone)":
         "TimeZoneInfo.ConvertTimeFromUtc(TimeZoneInfo.ConvertTimeToUtc(at, source), zone)",
@@ -102,16 +108,16 @@ _ZONES: Final = {
     "TimeZoneInfo.ConvertTimeFromUtc(at, zone)":
         'Native.moment(Native.host("utc_to_clock", zone, ((DateTime) at).Ticks), zone.ToUpper() == "UTC")',
     "TimeZoneInfo.ConvertTimeToUtc(at)": "at.ToUniversalTime()",
-    "TimeZoneInfo.ConvertTimeToUtc(at, zone)": """at.ToString("o").Length > 27 ? at.ToUniversalTime()
+    "TimeZoneInfo.ConvertTimeToUtc(at, zone)": f"""{_IS_INSTANT} ? at.ToUniversalTime()
         : Native.moment(Native.host("clock_to_utc", zone, ((DateTime) at).Ticks), true)""",
-    "GetUtcOffset(zone, at)": """TimeSpan.FromTicks(Native.host(
-        at.ToString("o").Length > 27 ? "offset_at_utc" : "offset_at_clock", zone, ((DateTime) at).Ticks))""",
-    "IsDaylightSavingTime(zone, at)": """Native.host(
-        at.ToString("o").Length > 27 ? "is_daylight_at_utc" : "is_daylight_at_clock", zone, ((DateTime) at).Ticks)""",
+    "GetUtcOffset(zone, at)": f"""TimeSpan.FromTicks(Native.host(
+        {_IS_INSTANT} ? "offset_at_utc" : "offset_at_clock", zone, ((DateTime) at).Ticks))""",
+    "IsDaylightSavingTime(zone, at)": f"""Native.host(
+        {_IS_INSTANT} ? "is_daylight_at_utc" : "is_daylight_at_clock", zone, ((DateTime) at).Ticks)""",
     "IsInvalidTime(zone, at)":
-        'at.ToString("o").Length == 27 && Native.host("is_skipped_clock", zone, ((DateTime) at).Ticks)',
-    "IsAmbiguousTime(zone, at)": """Native.host("is_repeated_clock", zone,
-        (at.ToString("o").Length > 27 ? TimeZoneInfo.ConvertTimeFromUtc(at, zone) : (DateTime) at).Ticks)""",
+        f'{_IS_CLOCK} && Native.host("is_skipped_clock", zone, ((DateTime) at).Ticks)',
+    "IsAmbiguousTime(zone, at)": f"""Native.host("is_repeated_clock", zone,
+        ({_IS_INSTANT} ? TimeZoneInfo.ConvertTimeFromUtc(at, zone) : (DateTime) at).Ticks)""",
 }  # fmt: skip
 
 _NUMBERS: Final = {
@@ -235,8 +241,8 @@ _SEQUENCES: Final = {
         "items == null ? items : Native.dictionary(items.Select(x => Native.pair(key(x), value(x))))",
     "ToLookup(items, Func1 key)": "Native.lookup(items.GroupBy(key))",
     "ToLookup(items, Func1 key, Func1 part)": "Native.lookup(items.GroupBy(key, part))",
-    "Chunk(items, size)":
-        "items.Select((x, i) => new { x, i }).GroupBy(p => p.i / size, p => p.x).Select(g => g.Select(x => x))",
+    "Chunk(items, size)": """size < 1 ? Native.fail("the size of a chunk must be at least 1")
+        : items.Select((x, i) => new { x, i }).GroupBy(p => p.i / size, p => p.x).Select(g => g.Select(x => x))""",
     "ContainsValue(items, value)": "items.Any(x => x.Value == value)",
     "new KeyValuePair(key, value)": "Native.pair(key, value)",
     **{f"{maker}({items})": f"new {{ {items} }}" for maker in ("new Tuple", "Tuple.Create")

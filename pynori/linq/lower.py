@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum
-from typing import Final
+from functools import partial
+from typing import Final, TypeVar
 
 from pynori_core.expressions import Program
 
@@ -15,12 +16,16 @@ from pynori.expr import tree
 from pynori.expr.tree import Literal, Stage
 from pynori.limits import EXPRESSION_DEPTH_MAX
 from pynori.linq import ast, functions
+from pynori.linq.calls import CallLowering
 from pynori.linq.chains import ChainLowering, Step
 from pynori.linq.parser import parse
 from pynori.linq.reduces import INPUT, Aggregate, ReduceDefinition, ReduceLowering
 from pynori.linq.tokens import failure
 
 __all__ = ["Aggregate", "MapDefinition", "MapSource", "ReduceDefinition", "is_linq", "parse_map", "parse_reduce"]
+
+Lowering = TypeVar("Lowering", bound=CallLowering)
+Definition = TypeVar("Definition")
 
 # What a map may do with its documents. It sees one document at a time, so it cannot order or count them.
 STEPS: Final = frozenset(("Select", "SelectMany", "Where", "Boost", "GroupBy", "Distinct", "DefaultIfEmpty", "Join"))
@@ -77,7 +82,8 @@ def parse_map(
     AdditionalSources by name.
     """
     with _bounded(text, property_name):
-        return _MapLowering(text, property_name, assemblies, sources or {}).definition(parse(text, property_name))
+        new_lowering = partial(_MapLowering, text, property_name, assemblies, sources or {})
+        return _lower(new_lowering, lambda lowering: lowering.definition(parse(text, property_name)))
 
 
 def parse_reduce(
@@ -90,8 +96,22 @@ def parse_reduce(
 ) -> ReduceDefinition:
     """Read a reduce. nested: the fields whose lists are not laid flat. Raises: CompilationError."""
     with _bounded(text, property_name):
-        lowering = ReduceLowering(text, property_name, assemblies, sources or {})
-        return lowering.definition(parse(text, property_name), nested)
+        new_lowering = partial(ReduceLowering, text, property_name, assemblies, sources or {})
+        return _lower(new_lowering, lambda lowering: lowering.definition(parse(text, property_name), nested))
+
+
+def _lower(new_lowering: Callable[[], Lowering], define: Callable[[Lowering], Definition]) -> Definition:
+    """Lower a definition, so that only the code that it reaches decides which classes its values may have.
+
+    The first pass assumes every class that the texts mention. If some of those are never made, a second one follows.
+    """
+    first = new_lowering()
+    definition = define(first)
+    if first.instance_classes <= first.made_classes:
+        return definition
+    second = new_lowering()
+    second.instance_classes &= first.made_classes
+    return define(second)
 
 
 def is_linq(text: str) -> bool:

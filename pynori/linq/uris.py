@@ -65,8 +65,7 @@ MEMBERS: Final[dict[str, Callable[[Uri], object]]] = {
 
 
 def parse(text: str) -> Uri:
-    """Split and normalize an absolute URI. Raises ValueError."""
-    text = text.strip()
+    """Split and normalize an absolute URI, in which a final space stands for %20. Raises ValueError."""
     if text.startswith("/"):  # .NET on Linux takes this for the path of a file
         text = "file://" + quote(text)
     before_fragment, hash_sign, fragment = text.partition("#")
@@ -121,7 +120,7 @@ def _without_dot_segments(path: str) -> str:
 
 def absolute_uri(text: str) -> str:
     """`new Uri(text)`."""
-    return _unescape_unreserved(parse(text).text)
+    return _unescape_unreserved(parse(text.strip()).text)
 
 
 def absolute_uri_or_null(text: str) -> str | None:
@@ -133,7 +132,7 @@ def absolute_uri_or_null(text: str) -> str | None:
 
 def combined_uri(base: str, relative: str) -> str:
     """`new Uri(base, relative)`."""
-    return absolute_uri(urljoin(base, relative))
+    return absolute_uri(urljoin(parse(base).text, relative.strip()))
 
 
 def escape_data(text: str) -> str:

@@ -10,7 +10,14 @@ from pynori.expr import regex, tree
 from pynori.expr.tree import Expression, Literal, Variable
 from pynori.limits import EXPRESSION_DEPTH_MAX, LINQ_DEPTH_MAX
 from pynori.linq import ast, functions, library
-from pynori.linq.calls import COUNT_FIELD, FIELD_OPTIONS, CallLowering, compare_exchange_value, in_library
+from pynori.linq.calls import (
+    COUNT_FIELD,
+    FIELD_OPTIONS,
+    CallLowering,
+    compare_exchange_value,
+    in_library,
+    is_document_path,
+)
 from pynori.linq.clauses import as_methods
 from pynori.linq.scope import Closure, Environment, Known, Option, Value
 
@@ -79,6 +86,8 @@ class ValueLowering(CallLowering):
             return method_as_lambda(node)
         if path not in functions.CONSTANTS:
             self.fail(f"'{path}' is not supported", node.place)
+        if class_ == "TimeZoneInfo":
+            self.made_classes.add(class_)
         return functions.CONSTANTS[path]
 
     def item(self, node: ast.Item, environment: Environment) -> Value:
@@ -237,8 +246,11 @@ class ValueLowering(CallLowering):
         name, place = function.name, function.place
         if in_library(environment):
             return self.method(name, target, arguments, place)
-        if name == "ToString" and "Version" in self.instance_classes and not any(map(_is_format, arguments)):
-            return self.from_library("version ToString", [target, *arguments], place) or self.found("", name, place)
+        may_be_version = "Version" in self.instance_classes and not is_document_path(target)
+        is_plain_to_string = name == "ToString" and not any(map(_is_format, arguments))
+        if may_be_version and is_plain_to_string:
+            as_version = self.from_library("version ToString", [target, *arguments], place)
+            return as_version or self.method(name, target, arguments, place)
         if name == "CompareTo" and self.is_string(target) and len(arguments) == 1:
             return self.static_method("String", "Compare", [target, *arguments], place)
         return self.of_regex(name, target, arguments, place) or self.method(name, target, arguments, place)

@@ -63,6 +63,7 @@ def static(**given: Any) -> IndexDefinition:
         *((static(**given), True) for given in DEFINITIONS.values()),
         (static(Maps=["from d in docs.D select new { _ = CreateField(d.L, 1, true, false) }"]), False),
         (static(Maps=["from d in docs.D select new { A = d.A.OrderBy(x => Tuple.Create(x, 1)).First() }"]), True),
+        (static(Maps=["from d in docs.D select new { A = d.A.Max(x => new { x.Item1, x.Item2 }) }"]), True),
         (AutoIndexDefinition.of("D", [AutoField("Items[].k")]), True),
         (AutoIndexDefinition.of("D", [], [AutoGroup("Items[].k")]), True),
         (AutoIndexDefinition.of("D", [AutoField("Items.k"), AutoField("Tags[]")]), False),

@@ -31,6 +31,7 @@ FIELDS = {
     "V": "1.10.3",
     "P": r"[bc]r\w",
     "Server": {"Host": "db", "Port": 5},
+    "Release": {"Major": 1, "Revision": 2},
 }
 
 
@@ -63,6 +64,31 @@ def test_classes_and_extensions_of_the_sources_keep_their_meaning() -> None:
 
 def test_a_field_named_like_a_class_makes_no_instance() -> None:
     assert value_of("d.Uri.Host ?? d.U.Host", "") is None
+
+
+MAKERS = """public static class H {
+    public static Uri Query(string s) => new Uri(s);
+    public static TimeZoneInfo Zone(string s) => TimeZoneInfo.FindSystemTimeZoneById(s);
+    public static Version First() => new Version(1, 0);
+    public static string HostOf(string s) => Query(s).Host;
+    public static object Same(object x) => x; }"""
+
+
+@pytest.mark.parametrize("pattern", ["{}.V.Query", "{}.V.Id", "{}.Release.ToString()"])
+def test_instances_change_neither_documents_nor_definitions_that_make_none(pattern: str) -> None:
+    path = pattern.format("d")
+    plain = value_of(path, "")
+    assert value_of(path, MAKERS) == plain
+    assert value_of(pattern.format("H.Same(d)") + " /* new Uri(s) */", MAKERS) == plain
+    made = "H.HostOf(d.U), H.Zone(d.Tz).Id, H.First().ToString()"
+    values = value_of(f'new object[] {{ {made}, {path} ?? "none" }}', MAKERS)
+    assert values == ["example.com", FIELDS["Tz"], "1.0", plain or "none"]
+
+
+def test_only_tuples_and_versions_are_ordered() -> None:
+    assert value_of("new[] { 3, 1, 2 }.Select(x => new { x }).OrderBy(x => x).First().x") == 3
+    assert value_of("new[] { 3, 1, 2 }.Select(x => new { x, y = 1 }).OrderBy(x => x).First().x") == 3
+    assert value_of("new[] { 3, 1, 2 }.Select(x => Tuple.Create(0, x)).OrderBy(x => x).First().Item2") == 1
 
 
 def test_indexes_call_them_in_their_own_threads(desk: Run) -> None:

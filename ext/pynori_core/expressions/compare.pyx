@@ -193,12 +193,16 @@ cdef int value_order(Work* work, const FieldValue* left, const FieldValue* right
     return 0 if list_equal(work, left, right, flags, 0) else record_order(work, left, right, flags)
 
 
+cdef enum:
+    ORDERED_SHAPE = 1 << 30  # in the shape of a record; `pynori/expr/compile.py` sets it
+
+
 cdef int record_order(Work* work, const FieldValue* left, const FieldValue* right, uint32_t flags) noexcept nogil:
-    """Order unequal records with the same plain members by the first that differs, as tuples and versions are."""
+    """Order unequal tuples or versions with plain members by the first that differs. Other records have no order."""
     cdef size_t index
     cdef int order
     if left.kind != VALUE_RECORD or right.kind != VALUE_RECORD or left.number != right.number or (
-            left.size != right.size):
+            left.size != right.size or not (<uint32_t>left.number & ORDERED_SHAPE)):
         return INCOMPARABLE
     for index in range(left.size):
         if order_class(&list_items(left)[index]) >= 5:
