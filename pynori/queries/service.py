@@ -278,7 +278,7 @@ class PlannedQuery:
         projector = projector_of(query, sources)
         is_long = min(match_count, self.plan.page.take) > CUT_RESULTS_MIN
         is_lenient = sources.behavior in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT)
-        if not (isinstance(projector, Fields) and is_long and is_lenient) or sources.distinct:
+        if not (isinstance(projector, Fields) and is_long and is_lenient) or sources.bare_metadata:
             return projector
         try:
             return CutFields(query, self._index, sources.kept, projector)

@@ -72,7 +72,7 @@ class Renderer:
             query, {}, snapshot, database.scripts, {}, database.value_of, database.id
         )
         self._filter = None if query.filter is None else Filter(query, values, scripts, accepts_truthy=True)
-        self._projector = projector_of(query, Sources(values, scripts.runner, distinct=True))  # for _BARE_METADATA
+        self._projector = projector_of(query, Sources(values, scripts.runner, bare_metadata=True))
         self._are_whole = isinstance(self._projector, WholeDocuments)
         are_documents = self._are_whole and not query.source.revisions
         self._includes = Includes(IncludeClause(query), values, scripts.included, are_whole=are_documents)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from pynori.documents.series import deleted_ranges
 from tests.queries.conftest import Desk
 from tests.queries.conftest import desk as desk
 from tests.queries.helpers import Run
@@ -106,6 +107,25 @@ def test_the_detailed_statistics_count_deleted_ranges(desk: Run) -> None:
     desk(body)
 
 
+def test_many_rows_of_time_series_are_rarely_scanned(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    scans: list[object] = []
+    monkeypatch.setattr(deleted_ranges, "ROWS_STEP", 0)
+    monkeypatch.setattr(deleted_ranges, "_scan", lambda snapshot: scans.append(snapshot) or 0)
+
+    async def body(desk: Desk) -> None:
+        await desk.put("d/1", "D")
+        operation = {"Appends": [{"Timestamp": "2020-01-01T00:00:00Z", "Values": [1]}]}
+        for name in "abc":
+            for change in (operation, {"Deletes": [{}]}):
+                assert (
+                    await desk.api.call("POST", f"{DB}/timeseries?docId=d/1", {"Name": name, **change})
+                ).status < 300
+            await desk.api.json("GET", f"{DB}/stats/detailed")
+        assert len(scans) == 1
+
+    desk(body)
+
+
 def test_errors_have_the_types_that_ravendb_gives(desk: Run) -> None:
     async def body(desk: Desk) -> None:
         long_key = await desk.api.json("PUT", f"{DB}/cmpxchg?key={'k' * 513}&index=0", {"Object": 1}, 400)
@@ -117,12 +137,18 @@ def test_errors_have_the_types_that_ravendb_gives(desk: Run) -> None:
 
 
 @pytest.mark.parametrize(
-    ("agent", "status"), [("Apache-HttpClient/5.4", 304), ("python-requests/2", 404), ("node", 404)]
+    ("fields", "status"),
+    [
+        ({"user_agent": "Apache-HttpClient/5.4"}, 304),
+        ({}, 304),
+        ({"accept": "*/*"}, 404),
+        *(({"user_agent": agent}, 404) for agent in ("python-requests/2", "node", "Bun/1.2", "Amazon CloudFront")),
+    ],
 )
-def test_a_lazy_load_of_a_document_that_is_known_as_missing(desk: Run, agent: str, status: int) -> None:
+def test_a_lazy_load_of_a_document_that_is_known_as_missing(desk: Run, fields: dict[str, str], status: int) -> None:
     async def body(desk: Desk) -> None:
         load = {"Url": f"{DB}/docs", "Query": "?id=none", "Headers": {"If-None-Match": '"404 Response"'}}
-        response = await desk.api.json("POST", f"{DB}/multi_get", {"Requests": [load]}, user_agent=agent)
+        response = await desk.api.json("POST", f"{DB}/multi_get", {"Requests": [load]}, **fields)
         assert response["Results"][0]["StatusCode"] == status
 
     desk(body)

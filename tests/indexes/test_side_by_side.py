@@ -59,6 +59,7 @@ def test_an_index_serves_queries_during_a_side_by_side_reset(desk: Run) -> None:
         await build_and_stop(desk)
         indexes = desk.api.server.databases.find("db").indexes
         old = indexes.find("I")
+        assert (await desk.api.call("RESET", f"{DB}/indexes?name=I&mode=Bogus")).status == 400
         await desk.api.json("RESET", f"{DB}/indexes?name=I&mode=SideBySide")
         await desk.define("Other", OLD_MAP)  # a change of the record does not end the reset
         assert list(await shown(desk, "Name")) == ["I", "Other", "ReplacementOf/I"]

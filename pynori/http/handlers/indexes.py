@@ -71,7 +71,10 @@ async def delete(request: Request) -> Response:
 async def reset(request: Request) -> Response:
     """Rebuild an index. With `mode=SideBySide`, it serves queries until the new one has caught up."""
     name = request.required("name")
-    await request.open_database().indexes.reset(name, side_by_side=request.text("mode").lower() == "sidebyside")
+    mode = request.text("mode").lower()
+    if mode not in ("", "inplace", "sidebyside"):
+        request.refuse_value("mode", "must be InPlace or SideBySide")
+    await request.open_database().indexes.reset(name, side_by_side=mode == "sidebyside")
     return json_response({"IndexId": 0, "Index": name})
 
 

@@ -30,8 +30,7 @@ from pynori.limits import (
 
 # What is not there is told in the form of a load: the Node client parses the result of a lazy load whatever its status.
 MISSING = b'{"Results":[null],"Includes":{}}'
-# The Python and Node clients parse the cached body for a 304, and have none for a document that they know as missing.
-AGENTS_THAT_NEED_A_BODY = (b"python-requests", b"node", b"undici")
+JAVA_AGENT = b"apache-httpclient/"
 OPENING = b'{"Results":['
 NO_REQUESTS = "the body must have 'Requests', a list of objects"
 NULL = msgspec.Raw(b"null")
@@ -206,9 +205,18 @@ def inner_request(outer: Request, entry: Entry) -> Request:
 def lowered_fields(outer: Request, fields: dict[str, Any]) -> dict[bytes, bytes]:
     given = {name.lower().encode(): str(value).encode() for name, value in fields.items() if value is not None}
     is_known_as_missing = documents.NOT_FOUND_ETAG.encode() in given.get(b"if-none-match", b"")
-    if is_known_as_missing and outer.fields.get(b"user-agent", b"").lower().startswith(AGENTS_THAT_NEED_A_BODY):
+    if is_known_as_missing and not accepts_304_for_missing(outer.fields):
         del given[b"if-none-match"]
     return given
+
+
+def accepts_304_for_missing(fields: dict[bytes, bytes]) -> bool:
+    """Return whether the client is that of Java or .NET. Others parse the cached body for a 304, and would have none.
+
+    .NET sends neither of the two fields. The Python and Node clients send Accept, also if a proxy removes their agent.
+    """
+    is_dotnet = b"user-agent" not in fields and b"accept" not in fields
+    return is_dotnet or fields.get(b"user-agent", b"").lower().startswith(JAVA_AGENT)
 
 
 def fields_json(fields: bytes) -> bytes:

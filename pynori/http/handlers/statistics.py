@@ -2,16 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
-from contextlib import closing
 from typing import Any
 
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents import contents, counters
-from pynori.documents.database import Database
 from pynori.documents.kinds import Kind, noted_count
-from pynori.documents.series.rows import LAST_DELETION, RowName
 from pynori.errors import with_our_errors
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
@@ -19,8 +15,6 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import size_shape
 from pynori.http.handlers.request_ids import ticket_field
 from pynori.indexes import statistics as index_statistics
-
-SERIES_ROWS_STEP = 1_024  # read at once
 
 
 def healthcheck(request: Request) -> Response:
@@ -39,27 +33,17 @@ def summary(request: Request) -> Response:
 
 
 async def detailed(request: Request) -> Response:
-    """Return the statistics of the database, its identities and its compare-exchange values."""
+    """Return the statistics of the database, its identities and its compare-exchange values.
+
+    With many time series, `CountOfTimeSeriesDeletedRanges` may be a minute old.
+    """
     shape = summary_shape(request)
     shape["CountOfIdentities"] = len(request.server.state.identities.last(request.database_name))
     shape["CountOfCompareExchange"] = request.server.state.compare_exchange.count(request.database_name)
     shape["CountOfCompareExchangeTombstones"] = 0
     shape["CountOfRemoteAttachments"] = 0
-    database = request.open_database().database
-    shape["CountOfTimeSeriesDeletedRanges"] = await asyncio.to_thread(count_deleted_ranges, database)
+    shape["CountOfTimeSeriesDeletedRanges"] = await request.open_database().deleted_ranges.count()
     return json_response(shape)
-
-
-@with_our_errors
-def count_deleted_ranges(database: Database) -> int:
-    """Count the deleted ranges that are kept: the last one of each time series, for each node that has deleted."""
-    count = 0
-    etag = 0
-    with closing(database.snapshot()) as snapshot:
-        while rows := snapshot.extensions_since(Kind.SERIES, etag, SERIES_ROWS_STEP, bodies=False):
-            count += sum(not row.deleted and RowName.of(row.name).start == LAST_DELETION for row in rows)
-            etag = rows[-1].etag
-    return count
 
 
 def essential(request: Request) -> Response:

@@ -114,13 +114,13 @@ class Sources(msgspec.Struct, frozen=True):
     script: Callable[[str], ScriptRunner]
     kept: bool = False
     behavior: ProjectionBehavior = ProjectionBehavior.DEFAULT
-    # All distinct results get the same metadata, so that equal results are equal texts.
-    distinct: bool = False
+    # The metadata has only `@projection`. For `distinct`, that makes equal results equal texts.
+    bare_metadata: bool = False
     omits_missing: bool = False  # every field that a document lacks is left out; else only those with the alias
 
     def metadata(self, row: Row) -> bytes:
         """The metadata of a projection: `@projection`, and its document's own."""
-        raw = None if self.distinct or row.is_group else row.metadata_json()
+        raw = None if self.bare_metadata or row.is_group else row.metadata_json()
         if raw is None:
             return b'{"@projection":true}'
         return raw[:-1] + metadata_end(row.score)
@@ -460,7 +460,7 @@ class ScriptResults:
         texts = [row.json for row in rows]
         script_results = iter(self._runner.run(list(compress(rows, texts))))
         finished: list[bytes | list[bytes] | None] = []
-        shows_metadata = not self._sources.distinct
+        shows_metadata = not self._sources.bare_metadata
         score: float | None = None
         end = metadata_end(score)
         for row, text in zip(rows, texts, strict=True):

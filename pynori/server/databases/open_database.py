@@ -15,6 +15,7 @@ from pynori.cluster.model import database_topology
 from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
+from pynori.documents.series.deleted_ranges import DeletedRanges
 from pynori.errors import DatabaseDoesNotExist, PynoriError
 from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
@@ -75,6 +76,7 @@ class OpenDatabase:
         self._last_write: asyncio.Future[Any] | None = None
         self._state = state
         self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
+        self.deleted_ranges = DeletedRanges(database, clock)
         self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
         self.tasks, self.revisions = parts.tasks, parts.revisions
