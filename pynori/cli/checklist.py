@@ -15,7 +15,7 @@ from pynori.cli.checklist_items import ITEMS, METRICS, MISSING, STATUSES, Eviden
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, with_query
-from pynori.client.tls import client_tls
+from pynori.client.tls import tls_without_token
 from pynori.errors import PynoriError
 
 
@@ -65,7 +65,7 @@ def _show(results: list[dict[str, Any]]) -> None:
 def ask_prometheus(url: str) -> Prometheus:
     try:
         with HttpClient(url) as client:
-            client.tls = client_tls(Options()) if client.is_secure else None
+            client.tls = tls_without_token(Options()) if client.is_secure else None
             instances = {}
             for name in METRICS:
                 found = client.get_json(with_query("/api/v1/query", query=f"count by (instance) ({name})"))

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import click
 
 from pynori.api.backend import Backend
+from pynori.api.options import Options
 from pynori.cli import exit_codes
 from pynori.cli.copy_configuration import copy_configurations, describe_omissions
 from pynori.cli.keys import given_key, key_of, key_option, with_keys
-from pynori.cli.place import database_at
-from pynori.cli.server import with_tls
+from pynori.cli.place import database_at, ending_on_errors
+from pynori.cli.server import tls_keywords, with_tls
 from pynori.cli.terminal import end, say
 from pynori.client.backend import ServerBackend
+from pynori.client.tls import token_of, variable_of
 from pynori.documents.transfer import Parcel, chunk_names, read_parcel
 from pynori.errors import AlreadyExists, BadRequest, OperationFailed, PynoriError
 from pynori.indexes.definition import REPLACEMENT_PREFIX
+from pynori.runtime.net.address import is_secure
 from pynori.security.keys import Key
 
 
@@ -27,7 +31,13 @@ from pynori.security.keys import Key
 @with_keys
 @key_option("--target-key-file", "Encrypt TARGET with this key.  [default: the key that opens SOURCE]")
 @click.option("--in-the-clear", is_flag=True, help="Do not encrypt the copy of an encrypted database.")
-def command(source: str, target: str, in_the_clear: bool) -> None:
+@click.option(
+    "--target-token",
+    metavar="TEXT",
+    envvar=variable_of("target_token"),
+    help=f"The API token for TARGET, if SOURCE is on another server.  [default: ${variable_of('target_token')}]",
+)
+def command(source: str, target: str, in_the_clear: bool, target_token: str | None) -> None:
     """Copy the database SOURCE to TARGET, which must be new or empty. Each is a folder or a URL.
 
     \b
@@ -39,6 +49,8 @@ def command(source: str, target: str, in_the_clear: bool) -> None:
     """
     if in_the_clear and given_key("--target-key-file"):
         raise click.UsageError("--in-the-clear and --target-key-file cannot be used together")
+    if not target_token:
+        _refuse_shared_token(source, target)
 
     def target_key(_: Path) -> Key | None:
         if in_the_clear:
@@ -48,7 +60,10 @@ def command(source: str, target: str, in_the_clear: bool) -> None:
             raise click.UsageError(f"{source} is encrypted. Use --target-key-file or --in-the-clear.")
         return key
 
-    with database_at(source) as origin, database_at(target, create=True, find_key=target_key) as copy:
+    with (
+        database_at(source) as origin,
+        database_at(target, create=True, find_key=target_key, token=target_token) as copy,
+    ):
         if read_parcel(copy.backend.parcel_after(0)).last_etag:
             raise AlreadyExists(f"{target} has already been written to. Copy to a new database.")
         try:
@@ -64,6 +79,15 @@ def command(source: str, target: str, in_the_clear: bool) -> None:
         say(note)
     if refusals:
         end(exit_codes.PARTLY_DONE, "\n".join(refusals))
+
+
+def _refuse_shared_token(source: str, target: str) -> None:
+    """Refuse to send one token to two servers, because each could use it on the other."""
+    if not (is_secure(source) and is_secure(target)) or urlsplit(source).netloc == urlsplit(target).netloc:
+        return
+    with ending_on_errors():
+        if token_of(Options(**tls_keywords())):
+            raise click.UsageError("the token is sent only to the server of SOURCE. Give --target-token for TARGET.")
 
 
 def _copy_items(source: Backend, target: Backend) -> None:

@@ -27,12 +27,16 @@ CODES = {
 
 @contextmanager
 def database_at(
-    place: str, *, create: bool = False, find_key: Callable[[Path], Key | None] = key_of
+    place: str, *, create: bool = False, find_key: Callable[[Path], Key | None] = key_of, token: str | None = None
 ) -> Iterator[pynori.Database]:
+    """Open a database. A `token` replaces the token or the certificate of the running subcommand."""
+    credentials = tls_keywords()
+    if token:
+        credentials = {"authority": credentials.get("authority"), "token": token}
     require_owner(Path(place))
     with ending_on_errors():
         key = find_key(Path(place))
-        with pynori.open(place, create=create, cache="none", topology_cache=False, key=key, **tls_keywords()) as opened:
+        with pynori.open(place, create=create, cache="none", topology_cache=False, key=key, **credentials) as opened:
             yield opened
 
 

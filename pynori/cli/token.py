@@ -14,7 +14,8 @@ from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import with_query
 from pynori.runtime.clock import SystemClock
-from pynori.security.tokens import mask_tokens, token_id
+from pynori.runtime.log import mask_tokens
+from pynori.security.tokens import token_id
 
 ROUTE = "/admin/tokens"
 _UNITS = {"s": "seconds", "m": "minutes", "h": "hours", "d": "days"}

@@ -21,7 +21,15 @@ def variable_of(keyword: str) -> str:
 
 def client_tls(options: Options) -> ClientTls:
     """Raises: InvalidArgument, which names the file and the cause; BadRequest for a PFX without the extra."""
-    token = _token(options)
+    return _tls(options, token_of(options))
+
+
+def tls_without_token(options: Options) -> ClientTls:
+    """Return the TLS for a server that is not Pynori. It could use a token that it got, but not a certificate."""
+    return _tls(options, "")
+
+
+def _tls(options: Options, token: str) -> ClientTls:
     context = new_context(None) if token else _certificate_context(options)
     if (authority := _path(options, "authority")) is None:
         context.load_default_certs()
@@ -30,7 +38,7 @@ def client_tls(options: Options) -> ClientTls:
     return ClientTls(context, token=token)
 
 
-def _token(options: Options) -> str:
+def token_of(options: Options) -> str:
     """Return the token to send, or "". Keywords go before the environment, where a token goes first."""
     if options.certificate:
         if options.token:

@@ -5,13 +5,14 @@ debug, info, warn and error; a start without problems writes no warnings. A full
 it must not fail the work that is reported. One that stands still loses lines: see `log_output.py`.
 
 Names that users give may hold anything, also line breaks and the sequences that command a terminal. Every line passes
-`one_line`, which shows such characters as escapes.
+`one_line`, which shows such characters as escapes, and `mask_tokens`.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
+import re
 import sys
 import traceback
 from collections.abc import Callable
@@ -43,6 +44,13 @@ _ESCAPES = {
     for codes in ((0, 32), (127, 160), (0x2028, 0x202F), (0x2066, 0x206A), (0xD800, 0xE000))
     for code in range(*codes)
 } | {ord("\n"): "\\n", ord("\r"): "\\r", ord("\t"): "\\t"}
+# An API token of `security/tokens.py`: whole or truncated, and also as a URL may spell it.
+_TOKEN = re.compile(r"(pynori(?:_|%5f)[0-9a-f]{16}(?:_|%5f))[0-9a-f]+", re.IGNORECASE)
+
+
+def mask_tokens(text: str) -> str:
+    """Remove the secret of each API token from a text."""
+    return _TOKEN.sub(r"\1***", text)
 
 
 def one_line(text: str) -> str:
@@ -165,7 +173,7 @@ class JsonFormatter(logging.Formatter):
             text = msgspec.json.encode(line, enc_hook=str)
         except UnicodeEncodeError:  # a text holds half a pair
             text = msgspec.json.encode({name: one_line(str(value)) for name, value in line.items()})
-        return one_line(text.decode("utf-8"))
+        return mask_tokens(one_line(text.decode("utf-8")))
 
 
 class TextFormatter(logging.Formatter):
@@ -188,4 +196,4 @@ class TextFormatter(logging.Formatter):
         if stacks and record.levelno >= logging.ERROR:
             stack = "".join(traceback.format_exception(stacks[0])).rstrip()
             text += "".join(f"\n  {one_line(line)}" for line in stack.split("\n"))  # nothing there looks like a line
-        return text
+        return mask_tokens(text)

@@ -10,7 +10,6 @@ from pynori.runtime.rand import Rand
 _ID_SIZE_BYTES = 8
 _SECRET_SIZE_BYTES = 32
 _TOKEN = re.compile(r"pynori_([0-9a-f]{16})_[0-9a-f]{64}")
-_WHOLE_OR_TRUNCATED = re.compile(r"(pynori_[0-9a-f]{16}_)[0-9a-f]+")
 
 
 def generate_token(rand: Rand) -> str:
@@ -26,8 +25,3 @@ def token_id(token: str) -> str:
 def hash_token(token: str) -> str:
     """Return what the cluster stores in the place of a token."""
     return sha256(token.encode("ascii")).hexdigest()
-
-
-def mask_tokens(text: str) -> str:
-    """Remove the secret of each token from a text that is about to be logged."""
-    return _WHOLE_OR_TRUNCATED.sub(r"\1***", text)

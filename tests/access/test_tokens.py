@@ -5,6 +5,7 @@ from __future__ import annotations
 import http.client
 import io
 import json
+import logging
 import socket
 import zipfile
 from collections.abc import Iterator
@@ -13,12 +14,16 @@ from datetime import timedelta
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 import pynori
 from pynori import errors, limits
 from pynori.api.options import Options
+from pynori.cli.checklist import ask_prometheus
+from pynori.cli.main import cli
 from pynori.cluster.state import ClusterState
 from pynori.config import load
+from pynori.runtime import log
 from pynori.runtime.clock import ManualClock
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.channel import UPGRADE
@@ -81,6 +86,7 @@ def test_a_token_is_shown_once_and_stored_as_a_hash(node: Node) -> None:
     assert (me["TokenId"], me["CreatedBy"], me["NotAfter"]) == (id, "Server Certificate", None)
     node.root.call("DELETE", f"{TOKENS}?id={client.token}", status=404)
     Client(node, None).call("GET", f"{READ}&token={client.token}", status=401)
+    node.bearer(own="Read").call("GET", f"/databases/{client.token}/stats", status=403)
     client.call("POST", "/session", status=204)
     package = zipfile.ZipFile(io.BytesIO(client.call("GET", "/admin/monitoring/package")))
     shown = [package.read(name) for name in package.namelist()] + [json.dumps(client.call("GET", TOKENS)).encode()]
@@ -118,6 +124,33 @@ def test_a_bad_definition_creates_nothing(node: Node, change: dict, status: int)
     before = node.root.call("GET", TOKENS)
     node.root.call("POST", TOKENS, {"Name": "new", "SecurityClearance": "ValidUser", **change}, status)
     assert node.root.call("GET", TOKENS) == before
+
+
+def test_no_line_of_the_log_has_a_secret() -> None:
+    fields = {"db": WRONG.upper(), "error": ValueError(WRONG.replace("_", "%5F"))}
+    record = logging.makeLogRecord({"msg": WRONG, "levelno": logging.ERROR, "fields": fields})
+    for formatter in (log.JsonFormatter("A"), log.TextFormatter(colored=False)):
+        line = formatter.format(record)
+        assert "pynori_0000000000000000_***" in line and WRONG[-64:] not in line
+
+
+def test_a_node_discards_its_tokens_when_it_joins(certificates) -> None:
+    with started(certificates) as first, started(certificates) as second:
+        lost, kept = second.bearer("Operator"), first.bearer("Operator")
+        first.root.call("PUT", f"/admin/cluster/node?url={second.url}", status=204)
+        wait_until(lambda: second.server.state.tokens.get(token_id(kept.token)))
+        Client(second, None, token=kept.token).call("GET", TOKENS)
+        Client(second, None, token=lost.token).call("GET", TOKENS, status=401)
+
+
+def test_no_token_is_created_beside_a_node_of_a_lower_level(certificates, monkeypatch: pytest.MonkeyPatch) -> None:
+    hello = ClusterState._hello
+    monkeypatch.setattr(ClusterState, "_hello", lambda state: {**hello(state), "level": 3})
+    with started(certificates) as first, started(certificates) as second:
+        first.root.call("PUT", f"/admin/cluster/node?url={second.url}", status=204)
+        refusal = first.root.call("POST", TOKENS, {"Name": "early", "SecurityClearance": "Operator"}, 500)
+        assert "Upgrade node B first" in refusal["Message"]
+        assert first.root.call("GET", TOKENS)["Results"] == []
 
 
 def test_a_token_waits_for_the_upgrade_of_all_nodes(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -189,6 +222,21 @@ def test_a_revocation_ends_what_is_in_progress(node: Node) -> None:
     with pytest.raises((http.client.IncompleteRead, OSError)):
         download.read()
     assert len(lines_of(node, token=token_id(client.token), outcome="cut")) == 3
+
+
+def test_a_revocation_closes_idle_connections(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Those of other tokens and of a proxy stay open."""
+    client, other, proxy = node.bearer(own="Read"), node.bearer(own="Read"), as_proxy(node)
+    proxy.call("GET", READ, **bearing(client.token))
+    client.call("GET", READ)
+    other.call("GET", READ)
+    sockets = other.connection.sock, proxy.connection.sock
+    monkeypatch.setattr(limits, "STRANGER_TIME_MS", 1)
+    node.revoke(client)
+    assert is_cut(client)
+    other.call("GET", READ)
+    proxy.call("GET", READ, **bearing(other.token))
+    assert (other.connection.sock, proxy.connection.sock) == sockets
 
 
 def test_an_expiration_ends_a_stream(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -276,6 +324,27 @@ def test_the_python_client_chooses_its_credential(node: Node, monkeypatch: pytes
         with pytest.raises(error):
             pynori.open(f"{node.url}/other", **keywords, **options)
     assert token not in repr(Options(token=token))
+
+
+def test_prometheus_gets_no_token(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The node stands in for Prometheus, because it says whether it got a token."""
+    monkeypatch.setenv("PYNORI_CLIENT_TOKEN", node.bearer("Operator").token)
+    monkeypatch.setenv("PYNORI_CLIENT_AUTHORITY", str(node.certificates.authority_path))
+    assert "sent neither" in ask_prometheus(node.url).error
+
+
+def test_each_server_of_a_copy_gets_its_own_token(node: Node) -> None:
+    authority = str(node.certificates.authority_path)
+    environment = {"PYNORI_CLIENT_TOKEN": node.bearer("Operator").token, "PYNORI_CLIENT_AUTHORITY": authority}
+    with started(node.certificates) as target:
+        client = target.bearer("Operator")
+        words = ["copy", f"{node.url}/other", f"{target.url}/copied"]
+        before = target.listener.requests
+        refused = CliRunner().invoke(cli, words, env=environment)
+        assert "--target-token" in refused.output and target.listener.requests == before
+        copied = CliRunner().invoke(cli, words, env={**environment, "PYNORI_CLIENT_TARGET_TOKEN": client.token})
+        assert copied.exit_code == 0, copied.output
+        assert client.call("GET", "/databases/copied/docs?id=a")["Results"][0]["Place"] == "other"
 
 
 def test_a_client_sends_no_token_without_tls(node: Node) -> None:

@@ -49,6 +49,7 @@ class Call:
     is_finished: bool
     is_followed: bool
     state: Any
+    caller: Any
     reserved: int
     def elapsed_ms(self) -> float: ...
     def pop(self) -> bytes: ...

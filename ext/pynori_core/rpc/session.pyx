@@ -73,6 +73,7 @@ cdef class Call:
     cdef bytearray incomplete            # with its prefix
     cdef Py_ssize_t held                 # bytes of both
     cdef readonly size_t header_bytes    # above HEADER_BYTES_MAX, `is_grpc` is false and fields are missing
+    cdef bint has_peer_head              # the peer's first header block is complete
     cdef bint has_encoding               # it has a grpc-encoding other than identity
     cdef size_t ungranted                # bytes that the window of the stream has lost
 
@@ -89,6 +90,7 @@ cdef class Call:
     # Of the Python half.
     cdef public bint is_followed         # `advance` also gets it when all is sent, and when it closes after `finish`
     cdef public object state
+    cdef public object caller            # who has authenticated this call; None: its connection has
     cdef public Py_ssize_t reserved
 
     def elapsed_ms(self):
@@ -429,6 +431,8 @@ cdef int on_header(
     if call is None:
         return 0
     call.header_bytes += name_size + size + 32
+    if call.has_peer_head and call.session.is_server:  # gRPC has no trailers in requests, so they change nothing
+        return PYN_H2_ERR_TEMPORAL_CALLBACK_FAILURE if call.header_bytes > HEADER_BYTES_READ_MAX else 0
     if call.header_bytes > HEADER_BYTES_MAX:
         if not call.session.is_server or call.header_bytes > HEADER_BYTES_READ_MAX:
             return PYN_H2_ERR_TEMPORAL_CALLBACK_FAILURE  # resets the stream
@@ -474,6 +478,7 @@ cdef int on_frame_received(void* h2, const pyn_h2_frame* frame, void* user) exce
     if frame.type == PYN_H2_DATA or frame.type == PYN_H2_HEADERS:
         call = call_of(user, frame.stream_id)
         if call is not None:
+            call.has_peer_head = True
             call.has_ended = frame.flags & PYN_H2_FLAG_END_STREAM
             call.notify()
     elif frame.type == PYN_H2_GOAWAY:

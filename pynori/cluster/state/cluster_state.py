@@ -17,7 +17,7 @@ import msgspec
 from pynori_core.base import EngineError
 
 from pynori import limits
-from pynori.cluster.commands import certificates, levels
+from pynori.cluster.commands import certificates, levels, tokens
 from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
@@ -481,10 +481,10 @@ class ClusterState(Replica):
             return "this node already belongs to a cluster of several nodes, or is joining one"
         if self.tables["records"]:
             return f"a node must have no databases to join a cluster, and this one has {len(self.tables['records'])}"
-        keys = {key for key in self.tables["cluster"] if not key.startswith(certificates.PREFIX)}
+        keys = {key for key in self.tables["cluster"] if not key.startswith((certificates.PREFIX, tokens.PREFIX))}
         if shard_table.LAYOUT in keys:
             return "a node must not have used the key-value service to join a cluster"
-        if keys - {"identity", "topology", certificates.KEY, levels.KEY, SETTINGS, shard_table.NODES}:
+        if keys - {"identity", "topology", certificates.KEY, tokens.USED_KEY, levels.KEY, SETTINGS, shard_table.NODES}:
             return "a node must have no server-wide settings to join a cluster"
         return ""
 

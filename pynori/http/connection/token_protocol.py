@@ -16,7 +16,7 @@ from pynori.http.authentication.session_cookie import SESSION_PATH, cookie_token
 from pynori.http.authentication.token_callers import bearer_token
 from pynori.http.connection.protocol import Connection, ConnectionListener
 from pynori.http.connection.token_watch import TokenWatch
-from pynori.http.core.access import NOBODY, Caller
+from pynori.http.core.access import NOBODY
 from pynori.http.core.request import PAGES, Request
 
 NOT_A_PROXY = "this address serves only the proxies in Security.Proxy.Addresses. Use the server's https address."
@@ -33,7 +33,6 @@ class TokenConnection(Connection):
         super().__init__(listener)
         self.caller = NOBODY
         self._watch = watch
-        self._last_caller = NOBODY
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._socket = cast(asyncio.Transport, transport)
@@ -76,18 +75,14 @@ class TokenConnection(Connection):
         if _is_public(request):
             # It needs no token, but a valid one keeps a browser's connection from being cut as that of a stranger.
             with suppress(Unauthenticated):
-                self._accept(callers.identify(token, source.address, self._is_proxied(request)))
+                self._watch.accept(self, callers.identify(token, source.address, self._is_proxied(request)))
             return
         request.caller = callers.authenticate(token, source, self._is_proxied(request))
-        self._accept(request.caller)
+        self._watch.accept(self, request.caller)
 
-    def _accept(self, caller: Caller) -> None:
-        if caller != self._last_caller:
-            self._last_caller = caller
-            self._watch.accept(self, caller)
-
-    def review(self) -> None:
-        """Cut the connection if one of its requests has lost a permission."""
+    def review(self) -> bool:
+        """Cut the connection if one of its requests has lost a permission. Return whether a request continues."""
+        has_valid_request = False
         for request in (self.current, self.upgraded, self.request, *self.queue):
             if not isinstance(request, Request) or request.caller is NOBODY:
                 continue
@@ -95,11 +90,13 @@ class TokenConnection(Connection):
                 caller = self._watch.callers.refresh(request.caller)
             except Unauthenticated as refusal:
                 self._cut(request, refusal.message)
-                return
+                return False
             if caller.held(request.database_name) < request.caller.held(request.database_name):
                 self._cut(request, "it was using a permission that it has lost")
-                return
+                return False
             request.caller = caller
+            has_valid_request = True
+        return has_valid_request
 
     def _cut(self, request: Request, reason: str) -> None:
         self._watch.record(request.caller, outcome="cut", reason=reason)

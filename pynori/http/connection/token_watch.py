@@ -1,6 +1,7 @@
 """Follows the connections, of HTTP and of gRPC, whose requests are authenticated by tokens.
 
-It bounds those that have not shown a valid token yet, and ends the work of tokens that were revoked or have expired.
+It ends the work of tokens that were revoked or have expired. It bounds the strangers: connections that have not shown
+a valid token yet, or whose last token is no longer valid.
 """
 
 from __future__ import annotations
@@ -11,6 +12,7 @@ from typing import Protocol
 from pynori import limits
 from pynori.cluster.commands.tokens import PREFIX
 from pynori.cluster.consensus.store import Changed
+from pynori.errors import Unauthenticated
 from pynori.http.authentication.proxies import Proxies
 from pynori.http.authentication.token_callers import TokenCallers
 from pynori.http.core.access import Caller
@@ -21,8 +23,8 @@ from pynori.server.server import Server
 class Followed(Protocol):
     """A connection without a certificate."""
 
-    def review(self) -> None:
-        """End the requests in progress that their tokens no longer allow."""
+    def review(self) -> bool:
+        """End the requests in progress that their tokens no longer allow. Return whether a valid one continues."""
 
 
 class TokenWatch:
@@ -34,6 +36,8 @@ class TokenWatch:
         self.strangers: dict[asyncio.Transport, asyncio.TimerHandle] = {}  # the oldest first
         self._server = server
         self._connections: dict[Followed, asyncio.Transport] = {}  # also those that have left HTTP
+        self._last_callers: dict[Followed, Caller] = {}
+        self._of_proxies: set[Followed] = set()
         server.state.listen(self._state_changed)
         self._tick()
 
@@ -41,20 +45,23 @@ class TokenWatch:
         """Follow a new connection. Unless it is that of a proxy, it is cut if it shows no valid token in time."""
         self._connections[connection] = transport
         if is_proxy:
-            return
-        if len(self.strangers) >= limits.STRANGERS_MAX:
-            self._cut_stranger(next(iter(self.strangers)))
-        loop = asyncio.get_running_loop()
-        self.strangers[transport] = loop.call_later(limits.STRANGER_TIME_MS / 1_000, self._cut_stranger, transport)
+            self._of_proxies.add(connection)
+        else:
+            self._add_stranger(transport)
 
     def forget(self, connection: Followed) -> None:
         """Forget a connection that was lost."""
+        self._last_callers.pop(connection, None)
+        self._of_proxies.discard(connection)
         if (transport := self._connections.pop(connection, None)) is not None:
             self._stop_timer(transport)
 
     def accept(self, connection: Followed, caller: Caller) -> None:
-        """Note that a connection has shown a valid token, which is not that of its previous request."""
+        """Note that a connection has shown a valid token."""
+        if self._last_callers.get(connection) == caller:
+            return
         if (transport := self._connections.get(connection)) is not None:
+            self._last_callers[connection] = caller
             self._stop_timer(transport)
         self.record(caller, outcome="accepted")
 
@@ -68,6 +75,12 @@ class TokenWatch:
         for transport in list(self.strangers):
             self._cut_stranger(transport)
 
+    def _add_stranger(self, transport: asyncio.Transport) -> None:
+        if len(self.strangers) >= limits.STRANGERS_MAX:
+            self._cut_stranger(next(iter(self.strangers)))
+        loop = asyncio.get_running_loop()
+        self.strangers[transport] = loop.call_later(limits.STRANGER_TIME_MS / 1_000, self._cut_stranger, transport)
+
     def _stop_timer(self, transport: asyncio.Transport) -> None:
         if (timer := self.strangers.pop(transport, None)) is not None:
             timer.cancel()
@@ -80,8 +93,21 @@ class TokenWatch:
         for connection, transport in list(self._connections.items()):
             if transport.is_closing():
                 self.forget(connection)
-            else:
-                connection.review()
+                continue
+            is_in_use = connection.review()
+            if not is_in_use and self._has_lost_its_token(connection):
+                del self._last_callers[connection]
+                self._add_stranger(transport)
+
+    def _has_lost_its_token(self, connection: Followed) -> bool:
+        caller = self._last_callers.get(connection)
+        if caller is None or connection in self._of_proxies:
+            return False
+        try:
+            self.callers.refresh(caller)
+        except Unauthenticated:
+            return True
+        return False
 
     def _tick(self) -> None:
         self._ticker = asyncio.get_running_loop().call_later(limits.CALLERS_REVIEW_MS / 1_000, self._tick)

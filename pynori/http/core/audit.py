@@ -17,7 +17,6 @@ from pynori.errors import Forbidden, OperationCanceled, PynoriError
 from pynori.http.core.access import Caller
 from pynori.http.core.response import Answer, Deferred, Reply, StreamResponse, Upgrade, as_async, close_chunks
 from pynori.runtime.net.address import without_users
-from pynori.security.tokens import mask_tokens
 from pynori.server.base.operations import Operation
 from pynori.server.security.audit import AuditLog
 
@@ -132,7 +131,7 @@ class _FollowedChunks(AsyncIterator[bytes]):
 
 
 def _query_value(values: list[str]) -> str:
-    text = mask_tokens(without_users(", ".join(values)))
+    text = without_users(", ".join(values))
     # JSON writes a control character as six.
     kept = "".join(each if each.isprintable() else "?" for each in text[: limits.AUDIT_QUERY_VALUE_SIZE_MAX])
     return kept if len(kept) == len(text) else kept + "…"

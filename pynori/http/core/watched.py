@@ -11,7 +11,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.runtime import log
 from pynori.runtime.clock import wire_time
-from pynori.security.tokens import mask_tokens
+from pynori.runtime.log import mask_tokens
 from pynori.server.monitor.traffic import Traffic
 
 
@@ -41,7 +41,8 @@ def record(request: Request, status: int) -> None:
     if watches := traffic.watches(server.monitor.group_id(request.database_name) if is_own else ""):
         entry = {
             "Time": wire_time(server.clock.now()), "Method": request.method,
-            "Url": mask_tokens(request.url)[: limits.MONITOR_TEXT_SIZE_MAX], "Database": request.database_name[:200],
+            "Url": mask_tokens(request.url)[: limits.MONITOR_TEXT_SIZE_MAX],
+            "Database": mask_tokens(request.database_name[:200]),
             "Status": status, "DurationMs": taken_ms, "Caller": request.caller.name or request.caller.address,
             "Query": _query_of(request),
         }  # fmt: skip
@@ -62,4 +63,4 @@ def _query_of(request: Request) -> str | None:
         text = msgspec.json.decode(request.body, type=_Query).query if request.body else request.text("query")
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, PynoriError):
         return None
-    return text[: limits.MONITOR_TEXT_SIZE_MAX]
+    return mask_tokens(text[: limits.MONITOR_TEXT_SIZE_MAX])

@@ -18,13 +18,12 @@ from pynori.server.security.audit import AuditLog
 
 
 class TokenCallConnection(CallerConnection):
-    """A call keeps its token in its metadata, so its present permissions can be looked up at any time."""
+    """A call keeps the caller that its token had at its start, whose present permissions are looked up at each use."""
 
     def __init__(self, shared: Shared, audit: AuditLog | None, watch: TokenWatch) -> None:
         super().__init__(shared, audit)
         self.caller = NOBODY
         self._watch = watch
-        self._last_caller = NOBODY
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._peer = self._watch.proxies.peer_of(transport)
@@ -37,34 +36,35 @@ class TokenCallConnection(CallerConnection):
         super().connection_lost(failure)
 
     def caller_of(self, call: Call) -> Caller:
-        fields = call.fields or {}
-        source = self._watch.proxies.source_of(self._peer, fields)
-        return self._watch.callers.identify(bearer_token(fields), source.address)
+        return self._watch.callers.refresh(call.caller)
 
     def _begin(self, call: Call) -> None:
         fields = call.fields or {}
         source = self._watch.proxies.source_of(self._peer, fields)
         caller = self._watch.callers.authenticate(bearer_token(fields), source)
-        if caller != self._last_caller:
-            self._last_caller = caller
-            self._watch.accept(self, caller)
+        call.caller = caller
+        self._watch.accept(self, caller)
         route = self.shared.routes.get(call.path)
         if route is not None and not may_call(caller, route):
             raise self.refusal(call)
         super()._begin(call)
 
-    def review(self) -> None:
-        """End the streams and the incomplete calls whose tokens are no longer valid.
+    def review(self) -> bool:
+        """End the streams and the incomplete calls whose tokens are no longer valid. Return whether a call is valid.
 
         The permissions of a token for keys never change, because they name no database that could be deleted.
         """
+        has_valid_call = False
         for call in list(self.calls.values()):
-            if call.is_finished or not (isinstance(call.state, Stream) or call in self.arriving):
+            if call.is_finished or call.caller is None:
                 continue
             try:
                 self.caller_of(call)
             except Forbidden as refusal:
                 if isinstance(call.state, Stream):
                     call.state.end(refusal)
-                else:
+                elif call in self.arriving:
                     fail(call, refusal)
+            else:
+                has_valid_call = True
+        return has_valid_call

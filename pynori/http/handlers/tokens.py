@@ -18,7 +18,8 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, encode_json, field, json_response
 from pynori.replication.relay import relay
 from pynori.runtime.clock import wire_time
-from pynori.security.tokens import generate_token, hash_token, mask_tokens, token_id
+from pynori.runtime.log import mask_tokens
+from pynori.security.tokens import generate_token, hash_token, token_id
 from pynori.server.server import Server
 
 NO_STORE = field("Cache-Control", "no-store")

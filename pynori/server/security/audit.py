@@ -146,9 +146,10 @@ def _open_private(path: str, flags: int) -> int:
 
 
 def _shortened(value: Any) -> Any:
-    """The value, or the beginning of its text when it is long or is no JSON value."""
+    """The value, or the beginning of its text when it is long or is no JSON value. Tokens lose their secrets."""
     try:
         text = msgspec.json.encode(value, enc_hook=str).decode()
     except UnicodeEncodeError:
         text = msgspec.json.encode(ascii(value)).decode()
+    text = log.mask_tokens(text)
     return msgspec.Raw(text) if len(text) <= limits.AUDIT_VALUE_SIZE_MAX else text[: limits.AUDIT_VALUE_SIZE_MAX] + "…"
