@@ -82,8 +82,8 @@ def parse_map(
     AdditionalSources by name.
     """
     with _bounded(text, property_name):
-        new_lowering = partial(_MapLowering, text, property_name, assemblies, sources or {})
-        return _lower(new_lowering, lambda lowering: lowering.definition(parse(text, property_name)))
+        define = partial(_MapLowering.definition, node=parse(text, property_name))
+        return _lower(partial(_MapLowering, text, property_name, assemblies, sources or {}), define)
 
 
 def parse_reduce(
@@ -96,8 +96,8 @@ def parse_reduce(
 ) -> ReduceDefinition:
     """Read a reduce. nested: the fields whose lists are not laid flat. Raises: CompilationError."""
     with _bounded(text, property_name):
-        new_lowering = partial(ReduceLowering, text, property_name, assemblies, sources or {})
-        return _lower(new_lowering, lambda lowering: lowering.definition(parse(text, property_name), nested))
+        define = partial(ReduceLowering.definition, node=parse(text, property_name), nested=nested)
+        return _lower(partial(ReduceLowering, text, property_name, assemblies, sources or {}), define)
 
 
 def _lower(new_lowering: Callable[[], Lowering], define: Callable[[Lowering], Definition]) -> Definition:
