@@ -12,7 +12,7 @@ and loses against that write when replication brings the two together.
 from __future__ import annotations
 
 import re
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import closing
 from datetime import UTC, datetime
 
@@ -165,3 +165,10 @@ class Sweeper:
             batch.flags = Flag.ARCHIVED
         batch.put(stored.id, msgspec.json.encode({**properties, "@metadata": metadata}), stored.change_vector)
         return stored
+
+
+def archived_rule_in(settings: Mapping[str, str | None], name: str) -> str | None:
+    """Return the `ArchivedDataProcessingBehavior` that the setting of a lower-case name asks for, if it names one."""
+    values = {str(value).strip().lower() for key, value in settings.items() if key.lower() == name}
+    rules = ("ExcludeArchived", "IncludeArchived", "ArchivedOnly")
+    return next((rule for rule in rules if rule.lower() in values), None)

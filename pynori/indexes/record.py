@@ -6,9 +6,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Protocol
 
+from pynori.documents.time_rules import archived_rule_in
 from pynori.indexes.auto import AutoIndexDefinition
-from pynori.indexes.definition import IndexDefinition
-from pynori.indexes.settings import WorkSettings, check_names, work_settings
+from pynori.indexes.definition import ARCHIVED, IndexDefinition
+from pynori.indexes.settings import ARCHIVED_DEFAULT, WorkSettings, check_names, work_settings
 from pynori.indexes.tables import Definition, definitions_of
 from pynori.runtime.clock import Clock, wire_time
 
@@ -45,13 +46,23 @@ class IndexRecord:
         """
         definition = IndexDefinition.from_json(given).with_analyzers(self.analyzers())
         check_names(definition.name, definition.configuration)
-        if definition.compound_fields:
-            static, _ = self._definitions.index_tables(self._database)
-            stored = {name.lower(): entry for name, entry in static.items()}.get(definition.name.lower(), {})
-            # Earlier releases have dropped them, and applications deploy the definition of a locked index again.
-            if stored.get("LockMode") == "LockedError" and "CompoundFields" not in stored:
-                return replace(definition, compound_fields=())
+        if definition.compound_fields and self._is_locked_without(definition, "CompoundFields"):
+            definition = replace(definition, compound_fields=())
+        if given.get(ARCHIVED) is None:
+            own_rule = archived_rule_in(definition.configuration, ARCHIVED_DEFAULT)
+            rule = own_rule or archived_rule_in(self._definitions.settings(self._database), ARCHIVED_DEFAULT)
+            if rule and not self._is_locked_without(definition, ARCHIVED):
+                definition = replace(definition, archived=rule)
         return definition
+
+    def _is_locked_without(self, definition: IndexDefinition, field: str) -> bool:
+        """Return whether the stored index is locked and lacks a field that earlier releases did not fill in.
+
+        Applications deploy the definition of a locked index again, and any difference would be an error.
+        """
+        static, _ = self._definitions.index_tables(self._database)
+        stored = {name.lower(): entry for name, entry in static.items()}.get(definition.name.lower(), {})
+        return stored.get("LockMode") == "LockedError" and field not in stored
 
     def analyzers(self) -> Mapping[str, str]:
         """The code of the registered analyzers by name."""

@@ -30,6 +30,7 @@ _NUMBERS: Final[dict[str, tuple[int, int]]] = {
     _CANDIDATES: (1, limits.VECTOR_CANDIDATES_MAX),
 }
 INCLUDE_SCORE: Final = "indexing.corax.includedocumentscore"
+ARCHIVED_DEFAULT: Final = "indexing.static.archiveddataprocessingbehavior"  # for a definition that states none
 # Settings that decide what an index holds.
 MISSING_AS_NULL: Final = "indexing.indexmissingfieldsasnull"
 EMPTY_ENTRIES: Final = "indexing.indexemptyentries"
@@ -163,7 +164,7 @@ def check_names(index: str, configuration: Mapping[str, str]) -> None:
 
 def passed_over(configuration: Mapping[str, str]) -> list[str]:
     """Return the names of a definition's settings that Pynori ignores."""
-    known = (*_NUMBERS, *_CONTENT, *_WORDS, INCLUDE_SCORE)
+    known = (*_NUMBERS, *_CONTENT, *_WORDS, INCLUDE_SCORE, ARCHIVED_DEFAULT)
     return sorted(key for key in configuration if key.lower() not in known)
 
 

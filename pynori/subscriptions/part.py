@@ -18,6 +18,7 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind
 from pynori.documents.stream.follower import Follower
+from pynori.documents.time_rules import archived_rule_in
 from pynori.errors import (
     DatabaseClosed,
     DatabaseDoesNotExist,
@@ -89,11 +90,14 @@ class Subscriptions(Part):
         self._etags: dict[str, int] = {}  # of the collections, when the feeds were last woken
         self._last_etag = 0
         self._worker_count = 0
+        self._defaults = DEFAULTS  # of a new subscription, with the database's settings
         self._is_closed = False
 
     # ---- following the store
 
     def follow(self, record: Record) -> None:
+        rule = archived_rule_in(record.get("Settings") or {}, "subscriptions.archiveddataprocessingbehavior")
+        self._defaults = {**DEFAULTS, "ArchivedDataProcessingBehavior": rule} if rule else DEFAULTS
         for name in {*self._feeds, *self._holds, *(each["SubscriptionName"].lower() for each in self.store.all())}:
             self.changed(name)
 
@@ -225,7 +229,7 @@ class Subscriptions(Part):
     async def create(self, given: Mapping[str, Any], request: str = "") -> Entry:
         """given: RavenDB's SubscriptionCreationOptions. request: as in Store. Raises: PynoriError."""
         options = checked_options(given)
-        entry = {**DEFAULTS, **settings_in(options, self.database)}
+        entry = {**self._defaults, **settings_in(options, self.database)}
         await self._check(entry, entry)
         named = {"SubscriptionName": options.get("Name", "").strip() and options["Name"]}
         fields = {"entry": entry | named | {"SubscriptionId": options.get("Id", 0)}}
@@ -274,7 +278,7 @@ class Subscriptions(Part):
 
     async def preview(self, given: Mapping[str, Any], count: int) -> Batch:
         """The first batch of a subscription with these options. Raises: PynoriError."""
-        entry = {**DEFAULTS, **settings_in(checked_options(given), self.database)}
+        entry = {**self._defaults, **settings_in(checked_options(given), self.database)}
         await self._check(entry, {})
         etag, seen = Position.of(entry, self.database)
         clock, batch = self.host.clock, Batch(left=[Range(etag, STREAM_END, seen)], is_complete=False)

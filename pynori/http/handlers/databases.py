@@ -25,14 +25,25 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.runtime.clock import wire_time
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
-from pynori.server.databases.record_checks import checked_settings, checked_topology
+from pynori.server.databases.record_checks import (
+    MISSING_TASKS,
+    checked_settings,
+    checked_topology,
+    refuse_missing_settings,
+)
 from pynori.server.parts.tenants.settings import stated_limits, with_limits_of
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
 
 # The server alone writes these, and clients send them back in another form.
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")
-FIXED = [name for name in (*DEFAULTS, *NULLABLE, "Topology") if name not in ("Settings", "Disabled", *BOOKKEEPING)]
+FIXED = [
+    name
+    for name in (*DEFAULTS, *NULLABLE, "Topology", *MISSING_TASKS)
+    if name not in ("Settings", "Disabled", *BOOKKEEPING)
+]
+# Properties within those parts that are a change also where the stored record lacks them, or one of their keys.
+ADDABLE = ("Collections", "Default", "ResolveByCollection", "NamedValues", "IdentityPartsSeparator")
 
 
 def update_record(stored: Record, given: Record, etag: int) -> None:
@@ -45,23 +56,34 @@ def update_record(stored: Record, given: Record, etag: int) -> None:
     if stored["Etag"] != etag:
         raise ConcurrencyError(f"the record of '{stored['DatabaseName']}' has the etag {stored['Etag']}, not {etag}")
     for name in FIXED:
-        old, new = stored[name], given.get(name)
+        old, new = stored.get(name), given.get(name)
         is_table = DEFAULTS.get(name) == {} and isinstance(new, dict)
         if _differs(old, new) or (is_table and old.keys() != given[name].keys()):
             raise InvalidArgument(
                 f"an update of the record may change only 'Settings' and 'Disabled', got another '{name}'"
             )
     if typed(given, Settings=OBJECT).get("Settings") is not None:
-        stored["Settings"] = checked_settings(given["Settings"])
+        settings = checked_settings(given["Settings"])
+        refuse_missing_settings(settings, stored["Settings"])
+        stored["Settings"] = settings
 
 
 def _differs(old: Any, new: Any) -> bool:
     """Each client drops properties that it does not know, and adds its own; those do not count."""
     if isinstance(old, dict) and isinstance(new, dict):
+        if any(_adds(old.get(name), new.get(name)) for name in ADDABLE):
+            return True
         return any(_differs(value, new.get(name)) for name, value in old.items())
     if isinstance(old, list) and isinstance(new, list):
         return len(old) != len(new) or any(map(_differs, old, new))
     return new is not None and bool(old or new) and old != new
+
+
+def _adds(old: Any, new: Any) -> bool:
+    """Return whether `new` is set where `old` is not, or has an object or a table under a name that `old` lacks."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        return any(name not in old and isinstance(value, dict) for name, value in new.items())
+    return bool(new) and not old
 
 
 _LISTS_OF_NODES = ("Members", "Promotables", "Rehabs", "PriorityOrder")  # in the topology of a database
@@ -400,7 +422,8 @@ async def modify_topology(request: Request) -> Response:
 
 async def set_dynamic_distribution(request: Request) -> Response:
     """Set whether the cluster replaces an instance of the database whose node stays unreachable."""
-    name, enabled = request.named_database(), request.flag("enabled")
+    name = request.named_database()
+    enabled = request.flag("enable") or request.flag("enabled")  # the .NET client sends the first, Node the second
     named_record(request, name)
     raft_index = await request.server.state.records.change_topology(
         name, lambda known: {**known, "DynamicNodesDistribution": enabled}
@@ -430,6 +453,7 @@ async def put_settings(request: Request) -> Response:
 
     def change(found: dict[str, Any]) -> None:
         stored = found["Settings"]
+        refuse_missing_settings(settings, stored)
         if not stated_limits(settings).items() <= stated_limits(stored).items():
             request.require(Permission.OPERATOR, "a change of the database's limits")
         found["Settings"] = settings if request.may(Permission.OPERATOR) else with_limits_of(stored, settings)

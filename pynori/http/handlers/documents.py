@@ -65,6 +65,7 @@ LOAD_INCLUDES: dict[str, LoadInclude] = {
     **dict.fromkeys(("timeseries", "timeseriestime", "timeseriescount"), series_includes),
 }
 INCLUDE_KEYS = frozenset(LOAD_INCLUDES)
+Guards = dict[str, Any]  # atomic guards as a load includes them, by key
 
 
 def get(request: Request) -> Reply:
@@ -92,7 +93,7 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
     if len(includes) > INCLUDES_MAX:
         raise LimitExceeded(f"the request names more include paths than INCLUDES_MAX ({INCLUDES_MAX})")
     metadata_only = request.flag("metadataonly") if "metadataonly" in query else False
-    if len(ids) > LOOP_ITEMS_MAX:
+    if len(ids) > LOOP_ITEMS_MAX or ("txmode" in query and has_orphaned_guards(request, ids)):
         return load_large(request, database, ids)
     if database.cold_reads.are_likely and not is_fetched and (fetch := database.cold_reads.fetch(ids, includes)):
         return Deferred(fetch, partial(load_fetched, request, database, ids))
@@ -114,6 +115,11 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
         find = compare_exchange.finder(request.server.state, request.database_name)
         return Response(200, with_values(loaded.body, query["cmpxchg"], find))
     return tagged_response(request, loaded.body, loaded.etag)
+
+
+def has_orphaned_guards(request: Request, ids: Sequence[str]) -> bool:
+    """Return whether a load of a cluster-wide session has to include the atomic guard of a missing document."""
+    return request.text("txmode") == "ClusterWide" and bool(request.open_database().transactions.orphaned_guards(ids))
 
 
 def load_fetched(request: Request, database: Database, ids: list[str], _: None) -> Reply:
@@ -138,17 +144,20 @@ def with_extensions(request: Request, database: Database, ids: list[str], loaded
 
 async def load_large(request: Request, database: Database, ids: list[str]) -> Answer:
     """The same answer as a stream."""
+    guards: Guards = {}
+    if request.text("txmode") == "ClusterWide":
+        guards = await asyncio.to_thread(request.open_database().transactions.orphaned_guards, ids)
     snapshot = database.snapshot()
     try:
         etag, included, members = await asyncio.to_thread(outline, request, snapshot, ids)
     except BaseException:
         snapshot.close()
         raise
-    fields = b"" if "cmpxchg" in request.query else etag_field(etag)
+    fields = b"" if guards or "cmpxchg" in request.query else etag_field(etag)
     if fields and request.has_cached(etag):
         snapshot.close()
         return Response(304, fields=fields)
-    pieces = load_pieces(request, snapshot, ids, included, members)
+    pieces = load_pieces(request, snapshot, ids, included, members, guards)
     return await read_ahead(StreamResponse(pieces, fields=fields), STREAM_CHUNK_SIZE_BYTES)
 
 
@@ -174,7 +183,7 @@ def extension_members(request: Request, snapshot: DocumentSnapshot, ids: Sequenc
 
 
 async def load_pieces(
-    request: Request, snapshot: DocumentSnapshot, ids: list[str], included: list[str], ending: bytes = b""
+    request: Request, snapshot: DocumentSnapshot, ids: list[str], included: list[str], ending: bytes, guards: Guards
 ) -> AsyncIterator[bytes]:
     """The body of a load. Closes the snapshot. ending: further members."""
     paths = request.texts("cmpxchg")
@@ -194,12 +203,12 @@ async def load_pieces(
                 async for piece in documents:
                     yield piece
     find = compare_exchange.finder(request.server.state, request.database_name)
-    yield b"}%b%b}" % (ending, values_member(keys, find) if paths else b"")
+    yield b"}%b%b}" % (ending, values_member(keys, find, guards) if paths or guards else b"")
 
 
 def with_values(body: bytes, paths: Sequence[str], find: FindValue) -> bytes:
     """The body of a load with the compare-exchange values whose keys stand in the documents at `paths`."""
-    return body[:-1] + values_member(keys_at(msgspec.json.decode(body)["Results"], paths), find) + b"}"
+    return body[:-1] + values_member(keys_at(msgspec.json.decode(body)["Results"], paths), find, {}) + b"}"
 
 
 def keys_at(documents: Sequence[Any], paths: Sequence[str]) -> dict[str, None]:
@@ -208,9 +217,9 @@ def keys_at(documents: Sequence[Any], paths: Sequence[str]) -> dict[str, None]:
     return {key: None for document in documents for path in paths for key in texts_of(document, path.split("."))}
 
 
-def values_member(keys: Iterable[str], find: FindValue) -> bytes:
+def values_member(keys: Iterable[str], find: FindValue, guards: Guards) -> bytes:
     included = {key: find(key) or {"Key": key, "Index": -1, "Value": None} for key in keys if key}
-    return b',"CompareExchangeValueIncludes":' + encode_json(included)
+    return b',"CompareExchangeValueIncludes":' + encode_json(included | guards)
 
 
 def texts_of(value: Any, parts: Sequence[str]) -> Iterator[str]:

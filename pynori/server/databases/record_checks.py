@@ -35,6 +35,16 @@ MISSING_TASKS = {
     "ElasticSearchEtls": "ETL to Elasticsearch",
     "SnowflakeEtls": "ETL to Snowflake",
     "QueueSinks": "sinks",
+    "EmbeddingsGenerations": "tasks that generate embeddings",
+    "GenAis": "GenAI tasks",
+}
+# Settings of a database that an application would rely on in vain: the values that ask for something, and for what.
+MISSING_SETTINGS = {
+    "indexing.auto.archiveddataprocessingbehavior": (
+        ("includearchived", "archivedonly"),
+        "archived documents in automatic indexes",
+    ),
+    "indexing.static.requireadmintodeployjavascriptindexes": (("true",), "JavaScript indexes from admins only"),
 }
 RECORD_TYPES = {
     **dict.fromkeys(("Disabled", "Encrypted"), SWITCH),
@@ -98,6 +108,15 @@ def _refuse_missing_features(record: Record) -> None:
     for field, feature in MISSING_TASKS.items():
         if any(map(_is_on, record.get(field) or ())):
             raise not_supported(field, feature)
+    refuse_missing_settings(record.get("Settings") or {}, {})
+
+
+def refuse_missing_settings(settings: Mapping[str, str | None], stored: Mapping[str, str | None]) -> None:
+    """Refuse a setting that asks for what the server would not do, unless the database has that value already."""
+    for name, value in settings.items():
+        values, feature = MISSING_SETTINGS.get(name.lower(), ((), ""))
+        if str(value).strip().lower() in values and stored.get(name) != value:
+            raise not_supported(name, feature)
 
 
 def _is_on(configuration: Mapping[str, Any] | None) -> bool:

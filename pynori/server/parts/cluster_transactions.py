@@ -18,13 +18,23 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
+import msgspec
+
 from pynori import limits
-from pynori.cluster.model.compare_exchange import POSITION, Transaction
+from pynori.cluster.model.compare_exchange import GUARD_PREFIX, POSITION, Transaction
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.view import key
-from pynori.errors import BadRequest, ConcurrencyError, Conflict, DocumentConflict, OperationFailed, PynoriError
+from pynori.errors import (
+    BadRequest,
+    CompareExchangeKeyTooBig,
+    ConcurrencyError,
+    Conflict,
+    DocumentConflict,
+    OperationFailed,
+    PynoriError,
+)
 from pynori.parts.part import Part
 from pynori.runtime import log
 from pynori.runtime.problems import Problem
@@ -112,6 +122,28 @@ class ClusterTransactions(Part):
         """The versions that documents have now, as results of a transaction that was applied before."""
         vectors = self._present([each["id"] for each in documents])
         return [Seen(each["id"], each["document"] is None, vectors.get(each["id"], "")) for each in documents]
+
+    def orphaned_guards(self, ids: Sequence[str]) -> dict[str, Any]:
+        """Return the guards that ordinary deletions of these documents have left, as clients include them by key.
+
+        A session needs such a guard's index to create the document again. The guard of a transaction that is not yet
+        applied here is left out: its document only seems to be missing. Any thread may call this.
+        """
+        applied = self._applied  # before the documents are read
+        values, guards = self._state.compare_exchange, {}
+        for id in ids:
+            with contextlib.suppress(CompareExchangeKeyTooBig, DocumentConflict, UnicodeEncodeError):
+                guard = values.get(self._name, GUARD_PREFIX + id)
+                if guard is None or (guard.index > applied and not values.restored_guard(self._name, id)):
+                    continue
+                if self._database.head(id) is None:
+                    guards[GUARD_PREFIX + id] = {
+                        "Key": GUARD_PREFIX + id,
+                        "Index": guard.index,
+                        "Value": msgspec.Raw(guard.value),
+                        "ChangeVector": f"TRXN:{guard.index}-{self._trxn_id}",
+                    }
+        return guards
 
     def catch_up_soon(self) -> None:
         """Apply what the cluster has agreed on, in a task. After a failure it tries again."""
