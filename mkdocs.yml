@@ -39,6 +39,7 @@ nav:
       - expressions.md
       - web.md
       - RavenDB's clients: clients.md
+      - Settings from clients: client-settings.md
       - Test drivers: test-drivers.md
       - documents.md
       - queries.md
