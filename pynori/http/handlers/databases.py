@@ -58,7 +58,7 @@ def update_record(stored: Record, given: Record, etag: int) -> None:
     for name in FIXED:
         old, new = stored.get(name), given.get(name)
         is_table = DEFAULTS.get(name) == {} and isinstance(new, dict)
-        if _differs(old, new) or (is_table and old.keys() != given[name].keys()):
+        if _differs(old, new) or (is_table and stored[name].keys() != given[name].keys()):
             raise InvalidArgument(
                 f"an update of the record may change only 'Settings' and 'Disabled', got another '{name}'"
             )
