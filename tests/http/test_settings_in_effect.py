@@ -97,6 +97,7 @@ def test_update_of_a_record_does_not_drop_what_it_adds(run, open_api) -> None:
                 ("Revisions", record["Revisions"] | {"Collections": collections}),
                 ("Client", record["Client"] | {"IdentityPartsSeparator": ":"}),
                 ("GenAis", [{"Name": "task"}]),
+                ("SchemaValidation", {"ValidatorsPerCollection": {"A": {"Schema": "{}"}}}),
             ):
                 refusal = await api.json("PUT", "/admin/databases", record | {field: value}, 400, etag=record["Etag"])
                 assert f"another '{field}'" in refusal["Message"]

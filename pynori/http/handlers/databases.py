@@ -39,11 +39,18 @@ from pynori.server.sample.trading_house import fill_sample
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")
 FIXED = [
     name
-    for name in (*DEFAULTS, *NULLABLE, "Topology", *MISSING_TASKS)
+    for name in (*DEFAULTS, *NULLABLE, "Topology", "SchemaValidation", *MISSING_TASKS)
     if name not in ("Settings", "Disabled", *BOOKKEEPING)
 ]
 # Properties within those parts that are a change also where the stored record lacks them, or one of their keys.
-ADDABLE = ("Collections", "Default", "ResolveByCollection", "NamedValues", "IdentityPartsSeparator")
+ADDABLE = (
+    "Collections",
+    "Default",
+    "ResolveByCollection",
+    "NamedValues",
+    "IdentityPartsSeparator",
+    "ValidatorsPerCollection",
+)
 
 
 def update_record(stored: Record, given: Record, etag: int) -> None:
