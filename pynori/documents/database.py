@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -143,6 +144,7 @@ class Database:
         self._snapshots: SharedWeakSet[DocumentSnapshot] = SharedWeakSet()
         # The cache of `collection_etags`: the last etag and the result, in one value so that no thread sees half.
         self._collection_etags: tuple[int, Mapping[str, int]] = -1, {}
+        self._collection_etags_lock = threading.Lock()  # queries ask from their threads
         self._clock = clock
         self._scripts = options.scripts or Scripts()
         # An embedding program, which owns the store, creates this on its first patch to save the import.
@@ -438,7 +440,9 @@ class Database:
         read_at, etags = self._collection_etags
         if read_at != last_etag:
             etags = {lower(name): etag for name, _, _, etag in self._store.collections()}
-            self._collection_etags = last_etag, etags
+            with self._collection_etags_lock:
+                if self._collection_etags[0] == read_at:  # otherwise another thread has stored a result since
+                    self._collection_etags = last_etag, etags
         return etags
 
     def listen(self, listener: Callable[[], None]) -> None:
