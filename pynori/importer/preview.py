@@ -69,14 +69,21 @@ def describe(reader: Reader) -> Description:
     return found
 
 
-def preview(reader: Reader, exists: Callable[[str], bool] | None = None) -> Preview:
-    """Read the first rows, and store nothing. `exists` tells whether the target has a document with an id."""
+def preview(reader: Reader, stored_collection: Callable[[str], str | None] | None = None) -> Preview:
+    """Read the first rows, and store nothing.
+
+    `stored_collection` returns the collection of the target's document with an id, or None if it has none.
+    """
     found = Preview(describe(reader), reader.notes())
     maker = DocumentMaker(reader.options)
     documents = []
+    replacing_count = 0
     for row in _first_rows(reader, found):
         try:
             id, body = maker.make(row)
+            if id and stored_collection is not None and (collection := stored_collection(id)) is not None:
+                _require_collection(id, body, collection)
+                replacing_count += 1
             documents.append(PreviewRow(row.line, id or None, msgspec.Raw(msgspec.json.format(body, indent=-1))))
         except Rejected as error:
             if row.reason != EMPTY:
@@ -85,13 +92,22 @@ def preview(reader: Reader, exists: Callable[[str], bool] | None = None) -> Prev
     found.file.columns = found.file.columns or _field_types(documents)
     found.notes += maker.notes()
     found.rows_without_id = sum(not document.id for document in documents)
-    if exists is not None:
-        found.rows_replacing = sum(exists(document.id) for document in documents if document.id)
+    if stored_collection is not None:
+        found.rows_replacing = replacing_count
     ids = [lower(each.id) for each in documents if each.id]
     if repeated := len(ids) - len(set(ids)):
         outcome = "will be rejected" if isinstance(reader, SqlReader) and reader.is_keyed else "will replace it"
         found.notes.append(f"{repeated} rows have the id of an earlier row, and {outcome}.")
     return found
+
+
+def _require_collection(id: str, body: bytes, stored: str) -> None:
+    """Raise Rejected if a document would replace one of another collection, which the database refuses."""
+    members = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
+    metadata = msgspec.json.decode(members.get("@metadata", b"{}"))
+    collection = metadata.get("@collection") if isinstance(metadata, dict) else None
+    if lower(str(collection or "@empty")) != lower(stored or "@empty"):
+        raise Rejected(f"the id '{id}' belongs to a document of the collection '{stored or '@empty'}'")
 
 
 def _first_rows(reader: Reader, found: Preview) -> list[Row]:

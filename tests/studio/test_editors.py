@@ -343,6 +343,57 @@ def test_a_merge_outlasts_the_resolution_of_its_conflict(page, database):
     assert database.ask("GET", "docs?id=a")["Results"][0]["Name"] == "mine"
 
 
+def hold_writes(page):
+    """Keep the page's PUT requests from the server, and return the list of their routes."""
+    held = []
+    page.route(
+        "**/databases/**", lambda route: held.append(route) if route.request.method == "PUT" else route.fallback()
+    )
+    return held
+
+
+def test_nothing_is_typed_in_vain_during_a_save(page, database):
+    database.open("indexes/edit")
+    fill(page, Name="I")
+    write(page, "Map", "not a map")
+    held = hold_writes(page)
+    page.get_by_label("Name", exact=True).press("End")
+    page.keyboard.press("Enter")
+    wait_until(lambda: page.evaluate("true") and held)
+    page.keyboard.type("late")
+    held.pop().fallback()
+    expect(page.get_by_role("alert")).to_be_visible()
+    page.keyboard.type("!")  # the focus is back
+    expect(page.get_by_label("Name", exact=True)).to_have_value("I!")
+
+
+def test_a_finished_save_closes_only_its_own_value(page, database):
+    for number in (1, 2):
+        database.ask("PUT", f"docs?id=notes/{number}", note(Name=f"name{number}"))
+    database.open("documents", collection="Notes")
+    held = hold_writes(page)
+    for number in (1, 2):
+        page.get_by_role("cell", name=f"name{number}").dblclick()
+        value = page.get_by_label(f"Edit Name of notes/{number}").get_by_role("textbox")
+        value.fill(f"typed{number}")
+        if number == 1:
+            value.press("Enter")
+            wait_until(lambda: page.evaluate("true") and held)
+    held.pop().fallback()
+    expect_notice(page, "Name of notes/1 is saved")
+    expect(value).to_have_value("typed2")
+
+
+def test_a_save_without_a_response_is_not_called_unsaved(page, database):
+    database.open("edit")
+    held = hold_writes(page)
+    press(page, "Save")
+    wait_until(lambda: page.evaluate("true") and held)
+    held[0].fetch()
+    held[0].abort()
+    expect(main(page)).to_contain_text("The request may have been carried out")
+
+
 def test_a_subscription_needs_a_name(page, database):
     database.open("tasks/edit", type="Subscription")
     press(page, "Save")

@@ -140,7 +140,7 @@ def test_the_keyboard_alone(page: Page, scenario: Scenario, pets: Path) -> None:
     expect(page.get_by_text("The document is saved")).to_be_visible()
     use("link", "Revisions")
     use("button", "Revert")
-    keys.press("Enter")
+    use("button", "Revert", page.get_by_role("dialog"))
     expect(editor(page)).to_contain_text("tea")
 
     go_to("Query")

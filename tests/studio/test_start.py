@@ -95,7 +95,7 @@ def test_workbooks_and_exports(page: Page, scenario: Scenario, db: str, tmp_path
     (tmp_path / "export.jsonl").write_text(json.dumps({"@metadata": {"@id": "notes/1", "@collection": "Notes"}}))
     visit(page, scenario.url(1), "databases/import", database=db)
     page.get_by_label("Drop or choose a file").set_input_files(tmp_path / "pets.xlsx")
-    page.get_by_label("age", exact=True).select_option("number")
+    page.get_by_role("combobox", name="age", exact=True).select_option("number")
     expect(page.get_by_role("region", name="Rejected rows")).to_contain_text("unknown")
     press(page, "Import")
     expect(page.get_by_role("link", name="Pets 1")).to_be_visible()

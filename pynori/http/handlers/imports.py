@@ -93,7 +93,7 @@ class Upload:
                 self._reader = reader = open_reader(source, self._options)
                 if self._request.flag("dry-run"):
                     self.rejected.close()
-                    return json_response(preview(reader, self._has_document))
+                    return json_response(preview(reader, self._stored_collection))
                 known_by = name or self._cover.hide(reader.first_row())
                 stem = digest(self._request.database_name.lower(), self._options.collection, known_by)
                 run_import(reader, self._target, Place(folder / stem, cover=self._cover), self, self.counts)
@@ -108,9 +108,10 @@ class Upload:
             raise StorageFailed(f"the import cannot use its files: {error}") from error
         return StreamResponse(with_rejected_rows(msgspec.to_builtins(self.counts) | self._summary, self.rejected))
 
-    def _has_document(self, id: str) -> bool:
+    def _stored_collection(self, id: str) -> str | None:
         with closing(self._database.snapshot()) as snapshot:
-            return is_possible_id(id) and snapshot.get(id) is not None
+            stored = snapshot.head(id) if is_possible_id(id) else None
+            return None if stored is None else stored.collection
 
     def begun(self) -> None:
         self._summary["File"] = describe(self._reader)

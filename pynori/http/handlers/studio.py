@@ -16,6 +16,7 @@ from pynori.limits import BY_QUERY_BATCH
 from pynori.queries import by_query
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.service import parsed
+from pynori.rql.ast import Call, Query
 from pynori.runtime.studio_files import PAGE_FIELDS, START, page_files
 from pynori.server.base.bodies import TEXT, typed
 
@@ -62,6 +63,10 @@ async def preview_query(request: Request) -> Response:
             "the results of this query are not documents, so they cannot be patched or deleted. "
             "They come from a group by, a map-reduce index, or an index over counters or time series."
         )
+    if _picks_at_random(planned.plan.query):
+        raise InvalidQuery(
+            "this query picks other documents each time that it runs. Give it a seed, as in random('a')."
+        )
     threads = request.server.query_threads
     first_ids: list[str] = []
     total = 0
@@ -71,6 +76,12 @@ async def preview_query(request: Request) -> Response:
             total += len(ids)
             await asyncio.sleep(0)  # the batches are read ahead, and must not hold up other requests
     return json_response({"Total": total, "Ids": first_ids, "IsStale": execution.facts.is_stale})
+
+
+def _picks_at_random(query: Query) -> bool:
+    is_cut = query.skip is not None or query.take is not None or query.filter is not None
+    keys = (order.expression for order in query.order_by)
+    return is_cut and any(isinstance(key, Call) and key.name.lower() == "random" and not key.arguments for key in keys)
 
 
 async def try_patch(request: Request) -> Response:

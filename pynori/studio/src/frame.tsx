@@ -8,7 +8,6 @@ import { DatabaseChoice } from "./DatabaseChoice";
 import { counted } from "./format";
 import { isOfDatabase, PAGES, type PageEntry } from "./pages";
 import { Action } from "./parts/Action";
-import { WithCommands } from "./parts/Backquoted";
 import { History } from "./parts/performing";
 import { link, route } from "./route";
 import { Search } from "./Search";
@@ -115,7 +114,7 @@ export function Foot({ version }: { version?: string }) {
       <span class="problems">
         {node?.problems.length ? (
           <a href="#server" title={node.problems.join("\n")}>
-            <WithCommands text={node.problems.join(" · ")} />
+            {node.problems.join(" · ").replace(/`(pynori [^`]+)`/g, "$1")}
           </a>
         ) : null}
       </span>

@@ -28,6 +28,8 @@ export const caller = signal<Caller | undefined>(undefined);
 export const health = signal<Health | undefined>(undefined);
 export const isEmbedded = signal(false);
 export const nodeTag = computed(() => health.value?.node_tag);
+/** The node's tag in its cluster. It is undefined while the last health report is that of a node without a cluster. */
+export const memberTag = computed(() => (nodeTag.value === "?" ? undefined : nodeTag.value));
 
 export const hasToken = () => Boolean(caller.value?.TokenId);
 

@@ -1,6 +1,6 @@
 // The buttons that copy a request as a curl command or as a Python program.
 import { bodyOf, type Call, methodOf, urlOf } from "../server";
-import { hasToken } from "../session";
+import { hasToken, isEmbedded } from "../session";
 import { asCurl } from "../snippets/curl";
 import { asPython } from "../snippets/python";
 import type { CopiedRequest } from "../snippets/request";
@@ -22,6 +22,7 @@ export function CopyRequest({ call: given, output, program }: Props) {
     const request = { method: methodOf(call), url: urlOf(call.path), headers: call.headers, body: bodyOf(call) };
     return write({ ...request, output, usesToken: hasToken() });
   }
+  if (isEmbedded.value) return null; // its page serves only the browser that has its secret
   return (
     <span class="joined">
       <Copy label="Copy as curl" text={() => written(asCurl)} />

@@ -1,4 +1,5 @@
 // A form that sends one request. What is typed into it counts as unsaved work until that request succeeds.
+
 import type { ComponentChildren } from "preact";
 import { useCallback, useContext, useState } from "preact/hooks";
 import type { Answer, Call } from "../server";
@@ -6,7 +7,10 @@ import { EnclosingDialog, ReportEdit, useUnsaved } from "../unsaved";
 import { Problem } from "./basics";
 import { CopyRequest } from "./CopyRequest";
 import { Field, type FieldSpec, type Values } from "./Field";
+import { Frozen } from "./Frozen";
 import { announce, perform } from "./performing";
+
+const CONDITION_STATUSES = [409, 412];
 
 export interface FormProps<Value> {
   /** The text of its button. */
@@ -71,7 +75,7 @@ export function Form<Value>(props: FormProps<Value>) {
     setState({ isBusy: true });
     const { send = perform<Value> } = props;
     const answer = await send(label, request).catch((thrown: Error): Answer<Value> => ({ error: thrown.message }));
-    const refusal = answer.status === 412 ? props.ifOutdated : undefined;
+    const refusal = CONDITION_STATUSES.includes(answer.status ?? 0) ? props.ifOutdated : undefined;
     const error = refusal ?? answer.error ?? (props.check?.(answer.value!) || undefined);
     setState({ error });
     if (error) return;
@@ -83,15 +87,17 @@ export function Form<Value>(props: FormProps<Value>) {
   return (
     <form class="stack" onSubmit={submit}>
       <ReportEdit.Provider value={countEdit}>
-        {fields.map((field) => (
-          <Field
-            key={field.name}
-            {...field}
-            value={values[field.name]}
-            onChange={(value) => setChanged((last) => ({ ...last, [field.name]: value }))}
-          />
-        ))}
-        {typeof children === "function" ? children(values) : children}
+        <Frozen isFrozen={state.isBusy}>
+          {fields.map((field) => (
+            <Field
+              key={field.name}
+              {...field}
+              value={values[field.name]}
+              onChange={(value) => setChanged((last) => ({ ...last, [field.name]: value }))}
+            />
+          ))}
+          {typeof children === "function" ? children(values) : children}
+        </Frozen>
       </ReportEdit.Provider>
       {typeToConfirm !== undefined && (
         <Field label={`Type ${typeToConfirm} to confirm`} value={confirmation} onChange={setConfirmation} />

@@ -29,12 +29,14 @@ interface Props<Result> {
   database?: string;
   label: string;
   onEnd?: (state: OperationState<Result>) => void;
+  /** Says what remains of an operation that failed or was cancelled after so many items. */
+  describePart?: (processed: number) => string;
   /** What is shown after success. */
   children?: (result: Result) => ComponentChildren;
 }
 
 /** Polls an operation, and shows its progress until it ends and then its result. */
-function Watched<Result>({ id, database, label, onEnd, children }: Props<Result>) {
+function Watched<Result>({ id, database, label, onEnd, describePart, children }: Props<Result>) {
   const [ended, setEnded] = useState<OperationState<Result>>();
   const path = database ? databasePath(database, "operations/state", { id }) : pathOf("operations/state", { id });
   const kill = database ? databasePath(database, "operations/kill", { id }) : pathOf("admin/operations/kill", { id });
@@ -47,12 +49,17 @@ function Watched<Result>({ id, database, label, onEnd, children }: Props<Result>
     refresh();
     onEnd?.(value);
   }, [value?.Status]);
+  const part = describePart?.(ended?.Progress?.Processed ?? 0);
   if (ended?.Status === "Faulted")
-    return <Problem error={`${label} failed: ${ended.Result?.Message ?? ended.Result?.Error}`} />;
+    return (
+      <Problem
+        error={[`${label} failed: ${ended.Result?.Message ?? ended.Result?.Error}`, part].filter(Boolean).join("\n")}
+      />
+    );
   if (ended?.Status === "Canceled")
     return (
       <p class="note" role="status">
-        {label} was cancelled. What it had done is kept.
+        {label} was cancelled. {part ?? "What it had done is kept."}
       </p>
     );
   if (status === 404 && hasBegun.current)
@@ -95,7 +102,15 @@ function Followed<Result>(props: Props<Result>) {
     const key = `${props.database} ${props.id}`;
     const onEnd = ({ Status }: OperationState<Result>) =>
       Status !== "Faulted" && setTimeout(dropBackground, ENDED_SHOWN_MS, key);
-    const moved = <Watched id={props.id} database={props.database} label={props.label} onEnd={onEnd} />;
+    const moved = (
+      <Watched
+        id={props.id}
+        database={props.database}
+        label={props.label}
+        describePart={props.describePart}
+        onEnd={onEnd}
+      />
+    );
     return () => {
       const hasLeftPage = place() !== begun;
       if (hasLeftPage && !hasEnded.current) background.value = { ...background.value, [key]: moved };

@@ -90,11 +90,8 @@ export function useDefinitionDraft<Definition, Draft extends object, Stored = De
     if (response.status === 412)
       return { ...response, error: `Not saved: the ${noun} has changed since you opened it.` };
     if (response.error) return response;
-    const saved = await reread();
-    // What was typed while the save was on its way remains a draft.
-    setEdited((last) =>
-      last && last !== edited ? { ...last, opened: editedPartOf(saved), version: saved?.Version ?? null } : undefined,
-    );
+    await reread();
+    setEdited(undefined);
     return response;
   }
 

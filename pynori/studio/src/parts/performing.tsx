@@ -37,6 +37,8 @@ export function announceFailure(label: string, call: Call, error: string): void 
 export async function perform<Value>(label: string, call: Call, done?: string): Promise<Answer<Value>> {
   notice.value = undefined;
   const answer = await ask<Value>(call);
+  if (answer.isUnreachable)
+    answer.error += " The request may have been carried out, so check that before you repeat it.";
   performed.value = [{ label, call, error: answer.error }, ...performed.value].slice(0, HISTORY_MAX);
   if (done && !answer.error) announce(label, call, done);
   setTimeout(refresh); // after the caller has left a page whose subject is gone

@@ -215,6 +215,7 @@ function Existing({ database, id }: { database: string; id: string }) {
             needs="write"
             title={`Delete the document ${id}?`}
             done="The document was deleted."
+            ifOutdated="Nothing was deleted, because someone else has just changed the document."
             call={{ method: "DELETE", path, headers: { "If-Match": `"${vector}"` } }}
             onDone={() => leave(linkWithin("databases/documents", { collection }))}
           >

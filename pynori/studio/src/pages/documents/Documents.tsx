@@ -1,9 +1,11 @@
 // The page of a collection, or of all documents: the data explorer. Its parts are in ../explorer.
+
 import { useContext, useMemo, useRef, useState } from "preact/hooks";
 import { count, counted } from "../../format";
 import { Action } from "../../parts/Action";
+import { BulkOperation } from "../../parts/BulkChange";
 import { Empty, Heading, KnownCollections, Pending } from "../../parts/basics";
-import { Operation, type Started } from "../../parts/Operation";
+import type { Started } from "../../parts/Operation";
 import { linkWithin, paging, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
@@ -85,7 +87,7 @@ function useValueEditor(database: string) {
       {...edit}
       database={database}
       hasChanges={hasChanges}
-      onClose={() => setEdit(undefined)}
+      onClose={() => setEdit((last) => (last === edit ? undefined : last))}
     />
   );
   return { open, editor };
@@ -144,7 +146,7 @@ function Collection(props: Props) {
           onDeletion={setDeletion}
         />
       </Heading>
-      {deletion && <Operation id={deletion.OperationId} database={database} label="The deletion" />}
+      {deletion && <BulkOperation id={deletion.OperationId} database={database} label="The deletion" />}
       {!sample && <Pending answer={answer} />}
       {sample?.length === 0 && <Nothing database={database} />}
       {sample && sample.length > 0 && (

@@ -1,9 +1,11 @@
 // A document that is not stored yet: one with the fields of its collection, or a clone.
+
 import { useContext, useRef, useState } from "preact/hooks";
 import { isNumber, isObject, type Json, type JsonObject, member, stringify } from "../../json";
 import { pretty } from "../../jsonText";
 import { documentLink, Heading, KnownCollections, Pending, Problem } from "../../parts/basics";
 import { Field } from "../../parts/Field";
+import { Frozen } from "../../parts/Frozen";
 import { Editor } from "../../parts/heavy";
 import { perform } from "../../parts/performing";
 import { leave, route } from "../../route";
@@ -121,32 +123,34 @@ function Fresh({
           Save
         </button>
       </Heading>
-      <Field label="Id" value={id} onChange={rename} hint="The server completes an id that ends with / or |." />
-      {copying && (
-        <Field
-          type="checkbox"
-          label="Copy attachments, counters and time series too"
-          value={copies}
-          onChange={setCopies}
+      <Frozen isFrozen={saving.isBusy}>
+        <Field label="Id" value={id} onChange={rename} hint="The server completes an id that ends with / or |." />
+        {copying && (
+          <Field
+            type="checkbox"
+            label="Copy attachments, counters and time series too"
+            value={copies}
+            onChange={setCopies}
+          />
+        )}
+        <Problem error={saving.error} />
+        {failure && (
+          <p class="error" role="alert">
+            <a href={documentLink(failure.id)}>{failure.id}</a> is saved, but nothing else was copied: {failure.error}
+          </p>
+        )}
+        <Editor
+          label="Document"
+          language="json"
+          fills
+          value={text}
+          onChange={(to) => {
+            setText(to);
+            saving.forget();
+          }}
+          onSubmit={saving.save}
         />
-      )}
-      <Problem error={saving.error} />
-      {failure && (
-        <p class="error" role="alert">
-          <a href={documentLink(failure.id)}>{failure.id}</a> is saved, but nothing else was copied: {failure.error}
-        </p>
-      )}
-      <Editor
-        label="Document"
-        language="json"
-        fills
-        value={text}
-        onChange={(to) => {
-          setText(to);
-          saving.forget();
-        }}
-        onSubmit={saving.save}
-      />
+      </Frozen>
     </>
   );
 }

@@ -77,6 +77,7 @@ export function Selected({ database, rows, clear }: { database: string; rows: Js
         needs="write"
         title={`Delete ${counted(rows.length, "document")}?`}
         call={() => ({ path, body: { Commands: rows.map(deletion) } })}
+        ifOutdated="Nothing was deleted, because one of the documents has changed. Clear the selection, and select them again."
         done={`Deleted ${counted(rows.length, "document")}.`}
         onDone={clear}
       >

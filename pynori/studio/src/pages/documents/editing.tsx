@@ -4,7 +4,7 @@ import { type JsonObject, parse } from "../../json";
 import { membersOf, pretty } from "../../jsonText";
 import { CopyRequest } from "../../parts/CopyRequest";
 import { perform } from "../../parts/performing";
-import { type Call, databasePath, useAnswer } from "../../server";
+import { type Answer, type Call, databasePath, useAnswer } from "../../server";
 import { editable, requireJsonObject, resultsOf } from "./stored";
 
 const POLL_MS = 2_000;
@@ -42,11 +42,18 @@ export interface Saved {
   ChangeVector: string;
 }
 
+/** Describes a save that has failed. Without a response, or after status 500, the document may be stored after all. */
+function failureOf({ error, status, isUnreachable }: Answer<Saved>): string | undefined {
+  if (!error) return undefined;
+  if (isUnreachable || status === 500) return `${error} Your changes stay in the editor.`;
+  return `Not saved: ${status === 412 ? "a document with this id exists." : error}`;
+}
+
 /**
  * Returns the function that saves a document, its state, and the buttons that copy it and format the text. Saving sends the
  * call that `callOf` builds, also on Ctrl+S, but only while `isDue` is true. `forget` clears the error.
  */
-export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: Saved) => void) {
+export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: Saved) => unknown) {
   const [state, setState] = useState<{ isBusy?: boolean; error?: string; status?: number }>({});
   /** Runs `work`, and shows an Error that it throws instead of passing it on. */
   function attempt<Value>(work: () => Value): Value | undefined {
@@ -60,15 +67,11 @@ export function useSaving(isDue: boolean, callOf: () => Call, onSaved: (saved: S
     const call = isDue && !state.isBusy && attempt(callOf);
     if (!call) return;
     setState({ isBusy: true });
-    const { value, error, status, isUnreachable } = await perform<Saved>("Save", call, "The document is saved.");
-    const reason =
-      status === 412
-        ? "a document with this id exists."
-        : isUnreachable
-          ? "the server does not respond. Your changes stay in the editor."
-          : error;
-    setState({ error: reason && `Not saved: ${reason}`, status });
-    if (value) onSaved(value);
+    const answer = await perform<Saved>("Save", call, "The document is saved.");
+    // A new document's editor stays busy while `onSaved` copies its extensions.
+    const followUp = answer.value && onSaved(answer.value);
+    if (followUp) await followUp;
+    setState({ error: failureOf(answer), status: answer.status });
   }
   useLayoutEffect(() => {
     function onKey(event: KeyboardEvent) {

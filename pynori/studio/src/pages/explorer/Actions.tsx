@@ -1,6 +1,8 @@
 // The buttons beside the title of a collection: export, delete and create.
-import { counted, queryOf } from "../../format";
-import { Action } from "../../parts/Action";
+
+import { useState } from "preact/hooks";
+import { queryOf } from "../../format";
+import { BulkDialog } from "../../parts/BulkChange";
 import { Download } from "../../parts/Download";
 import type { Started } from "../../parts/Operation";
 import { linkWithin } from "../../route";
@@ -34,6 +36,8 @@ interface Props {
 export function Actions({ exploration, mayExport, onDeletion }: Props) {
   const { database, subject, selection, documentCount } = exploration;
   const { collection } = subject;
+  const [isDeleting, setDeleting] = useState(false);
+  const everything = { Query: queryOf(collection) };
   const showsAll = !hasConditions(selection) && !selection.limit;
   return (
     <>
@@ -49,16 +53,21 @@ export function Actions({ exploration, mayExport, onDeletion }: Props) {
           ))}
         </span>
       )}
-      {collection && documentCount > 0 && showsAll && (
-        <Action
+      {collection && documentCount > 0 && showsAll && may("write") && (
+        <button type="button" class="danger" onClick={() => setDeleting(true)}>
+          Delete all
+        </button>
+      )}
+      {collection && isDeleting && (
+        <BulkDialog
+          titleFor={(amount) => `Delete all ${amount} of ${collection}?`}
           label="Delete all"
           kind="danger"
-          needs="write"
-          title={`Delete all ${counted(documentCount, "document")} of ${collection}?`}
           typeToConfirm={collection}
-          call={{ method: "DELETE", path: databasePath(database, "queries"), body: { Query: queryOf(collection) } }}
-          done=""
-          onDone={onDeletion}
+          previewCall={post(databasePath(database, "queries/preview"), everything)}
+          call={{ method: "DELETE", path: databasePath(database, "queries"), body: everything }}
+          onStarted={onDeletion}
+          onClose={() => setDeleting(false)}
         />
       )}
       {may("write") && (

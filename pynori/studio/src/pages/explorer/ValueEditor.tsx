@@ -1,9 +1,11 @@
 // Edits one value of a document. It reads the whole document itself, because a row may be shortened or out of date, and
 // it belongs to the document's id, so it stays when the rows move.
+
 import { useEffect, useRef, useState } from "preact/hooks";
 import { type Json, parse } from "../../json";
 import { Problem } from "../../parts/basics";
-import { perform } from "../../parts/performing";
+import { Frozen } from "../../parts/Frozen";
+import { announceFailure, perform } from "../../parts/performing";
 import { ask, databasePath } from "../../server";
 import { confirmDiscarding, useUnsaved } from "../../unsaved";
 import { editable, resultsOf } from "../documents/stored";
@@ -88,8 +90,9 @@ export function ValueEditor({ database, id, steps, anchor, hasChanges, onClose }
   const [state, setState] = useState<{ isBusy?: boolean; error?: string; theirs?: string }>({});
   const form = useRef<HTMLFormElement>(null);
   const typed = draft ?? base?.typed;
-  hasChanges.current = typed?.type !== base?.typed.type || typed?.text !== base?.typed.text;
-  useUnsaved(hasChanges.current, SURVIVED_ARGUMENTS);
+  const isEdited = typed?.type !== base?.typed.type || typed?.text !== base?.typed.text;
+  hasChanges.current = isEdited && !state.isBusy; // a save goes on without its editor
+  useUnsaved(isEdited, SURVIVED_ARGUMENTS);
   useEffect(() => {
     readDocument(database, id).then(
       (text) => setBase({ text, typed: typedOf(textAt(text, steps) ?? '""') }),
@@ -105,16 +108,24 @@ export function ValueEditor({ database, id, steps, anchor, hasChanges, onClose }
   async function save(event: Event) {
     event.preventDefault();
     if (!base || !typed || state.isBusy) return;
-    const isUnchanged = !hasChanges.current && !state.theirs && textAt(base.text, steps) !== undefined;
+    const isUnchanged = !isEdited && !state.theirs && textAt(base.text, steps) !== undefined;
     if (isUnchanged) return onClose();
     setState({ isBusy: true, theirs: state.theirs });
     try {
       const theirs = await saveValue(database, id, steps, jsonOf(typed), state.theirs ?? base.text);
-      if (theirs) setState({ theirs });
+      if (theirs) fail({ theirs }, "someone else has changed it.");
       else onClose();
     } catch (error) {
-      setState({ error: (error as Error).message, theirs: state.theirs });
+      const { message } = error as Error;
+      fail({ error: message, theirs: state.theirs }, message);
     }
+  }
+
+  /** Shows a failure in the editor or, if the user has gone on to another value, in a notice with the typed text. */
+  function fail(next: typeof state, reason: string) {
+    if (form.current) return setState(next);
+    const call = { path: databasePath(database, "docs", { id }) };
+    announceFailure("Save a value", call, `${nameOf(steps)} of ${id} was not set to ${typed!.text}: ${reason}`);
   }
 
   function requestClose() {
@@ -125,23 +136,20 @@ export function ValueEditor({ database, id, steps, anchor, hasChanges, onClose }
   const onSubmit = (event: Event) => (state.theirs ? event.preventDefault() : save(event));
   const firstText = base?.typed.text ?? "";
   return (
-    <Popover
-      label={`Edit ${nameOf(steps)} of ${id}`}
-      anchor={anchor}
-      onClose={requestClose}
-      isKept={hasChanges.current}
-    >
+    <Popover label={`Edit ${nameOf(steps)} of ${id}`} anchor={anchor} onClose={requestClose} isKept={isEdited}>
       <form ref={form} class="stack" onSubmit={onSubmit}>
         <p>
           <strong>{nameOf(steps)}</strong> <span class="quiet">of {id}</span>
         </p>
         {typed && (
-          <ValueInput
-            typed={typed}
-            types={VALUE_TYPES}
-            onChange={setDraft}
-            isMultiline={firstText.includes("\n") || firstText.length > ONE_LINE_LENGTH_MAX}
-          />
+          <Frozen isFrozen={state.isBusy}>
+            <ValueInput
+              typed={typed}
+              types={VALUE_TYPES}
+              onChange={setDraft}
+              isMultiline={firstText.includes("\n") || firstText.length > ONE_LINE_LENGTH_MAX}
+            />
+          </Frozen>
         )}
         {state.theirs && <OvertakenNotice theirs={state.theirs} steps={steps} />}
         <Problem error={state.error} />

@@ -109,10 +109,16 @@ function search(fields: string[], text: string, ending: string): string {
   const significant = wordsOf(text).filter((word) => !STOP_WORDS.has(word.toLowerCase()));
   const words = significant.length ? significant : wordsOf(text);
   if (!words.length || !fields.length) return "false";
-  const conditions = words.map((word) => {
-    const term = termOf(word, ending);
+  function inAnyField(term: string): string {
     const alternatives = fields.map((field) => `search(${field}, ${literal(term)})`).join(" or ");
     return fields.length > 1 ? `(${alternatives})` : alternatives;
+  }
+  const conditions = words.map((word) => {
+    const whole = inAnyField(termOf(word, ending));
+    // The beginning of a word that the index splits, such as Jean-L, is found only by its parts.
+    const parts = word.split(/[^\p{L}\p{N}\p{M}]+/u).filter((part) => part && !STOP_WORDS.has(part.toLowerCase()));
+    if (!ending || !parts.length || parts[0] === word) return whole;
+    return `(${whole} or (${parts.map((part) => inAnyField(part + ending)).join(" and ")}))`;
   });
   return conditions.join(" and ");
 }

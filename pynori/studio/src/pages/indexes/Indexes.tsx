@@ -8,7 +8,7 @@ import { List } from "../../parts/List";
 import { useSteady } from "../../parts/steady";
 import { linkWithin, route } from "../../route";
 import { databasePath, POLL_MS, post, useAnswer } from "../../server";
-import { may, nodeTag } from "../../session";
+import { may, memberTag } from "../../session";
 import type { Instance } from "../cluster/topology";
 import { IndexDetails } from "./IndexDetails";
 import { type IndexStats, kindOf, Lag, PauseButton, State } from "./status";
@@ -19,7 +19,7 @@ export function Indexes({ database }: { database: string }) {
   const answer = useSteady(
     useAnswer<{ Results: IndexStats[] }>({ path: databasePath(database, "indexes/stats") }, POLL_MS),
   );
-  const own = nodeTag.value ? { path: databasePath(database, "instances", { node: nodeTag.value }) } : undefined;
+  const own = memberTag.value ? { path: databasePath(database, "instances", { node: memberTag.value }) } : undefined;
   const lags = useAnswer<{ Nodes: Instance[] }>(own, POLL_MS).value?.Nodes[0]?.Indexes;
   const lagOf = (index: IndexStats) => lags?.find((lag) => lag.Name === index.Name)?.LagSeconds;
   const { name } = route.value.given;

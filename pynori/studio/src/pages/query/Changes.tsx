@@ -1,17 +1,13 @@
 // Patches or deletes what a query finds, after showing what the server would do.
 import { useState } from "preact/hooks";
-import { count, counted } from "../../format";
 import { type Json, stringify } from "../../json";
+import { BulkDialog } from "../../parts/BulkChange";
 import { Pending } from "../../parts/basics";
-import { Dialog } from "../../parts/Dialog";
 import { Diff } from "../../parts/Diff";
-import { Form } from "../../parts/Form";
 import type { Started } from "../../parts/Operation";
 import { type Call, databasePath, useAnswer } from "../../server";
 import { editable } from "../documents/stored";
-import { type Asked, bodyOf, isPatch, type Preview, previewCall, STALE_WAIT } from "./requests";
-
-const IDS_SHOWN_MAX = 10;
+import { type Asked, bodyOf, isPatch, previewCall, STALE_WAIT } from "./requests";
 
 interface Tried {
   OriginalDocument: Json;
@@ -60,11 +56,24 @@ function changeCall(asked: Asked): Call {
   return { method: "DELETE", path, body: bodyOf(asked) };
 }
 
-/** Lists the query, its parameters and the first documents that it would touch. */
-function Subject({ asked, preview: { Ids, Total } }: { asked: Asked; preview: Preview }) {
-  const others = Total > IDS_SHOWN_MAX ? ` and ${count(Total - IDS_SHOWN_MAX)} more` : "";
+interface Props {
+  asked: Asked;
+  onStarted: (started: Started) => void;
+}
+
+/** Asks for confirmation. The documents are counted after the same wait for the index as the change has. */
+function Confirmation({ asked, onStarted, onClose }: Props & { onClose: () => void }) {
+  const waits = { WaitForNonStaleResults: true, WaitForNonStaleResultsTimeout: STALE_WAIT };
   return (
-    <dl class="query-change">
+    <BulkDialog
+      titleFor={(amount) => `${verbOf(asked)} ${amount} of ${asked.outline.Source.Name}?`}
+      label={verbOf(asked)}
+      kind={isPatch(asked) ? "primary" : "danger"}
+      previewCall={previewCall(asked, waits)}
+      call={changeCall(asked)}
+      onStarted={onStarted}
+      onClose={onClose}
+    >
       <dt>Query</dt>
       <dd>
         <pre class="note">{asked.query}</pre>
@@ -77,54 +86,7 @@ function Subject({ asked, preview: { Ids, Total } }: { asked: Asked; preview: Pr
           </dd>
         </>
       )}
-      <dt>Documents</dt>
-      <dd>{Total ? Ids.slice(0, IDS_SHOWN_MAX).join(", ") + others : "None"}</dd>
-    </dl>
-  );
-}
-
-interface Props {
-  asked: Asked;
-  onStarted: (started: Started) => void;
-}
-
-/** Asks for confirmation. The documents are counted now, after the same wait for the index as the change has. */
-function Confirmation({ asked, onStarted, onClose }: Props & { onClose: () => void }) {
-  const waits = { WaitForNonStaleResults: true, WaitForNonStaleResultsTimeout: STALE_WAIT };
-  const answer = useAnswer<Preview>(previewCall(asked, waits));
-  const preview = answer.value;
-  const verb = verbOf(asked);
-  const amount = preview && !preview.IsStale ? counted(preview.Total, "document") : "the matching documents";
-
-  function finish(started: Started) {
-    onClose();
-    onStarted(started);
-  }
-
-  return (
-    <Dialog title={`${verb} ${amount} of ${asked.outline.Source.Name}?`} onClose={onClose}>
-      {preview ? (
-        <Form<Started>
-          label={verb}
-          kind={isPatch(asked) ? "primary" : "danger"}
-          call={changeCall(asked)}
-          onDone={finish}
-        >
-          <Subject asked={asked} preview={preview} />
-          {preview.IsStale && <p class="note warning">The index is still catching up, so there may be more.</p>}
-          <p>The query runs again, on the documents as they are then. Only revisions or a backup can undo this.</p>
-        </Form>
-      ) : (
-        <>
-          <Pending answer={answer} />
-          <div>
-            <button type="button" onClick={onClose}>
-              Cancel
-            </button>
-          </div>
-        </>
-      )}
-    </Dialog>
+    </BulkDialog>
   );
 }
 

@@ -2,6 +2,7 @@
 import { useContext, useMemo } from "preact/hooks";
 import { count, counted } from "../../format";
 import { metadata, stringify } from "../../json";
+import type { Preview } from "../../parts/BulkChange";
 import { chosenTab, Empty, KnownCollections, lazy, Pending, Problem, Tabs } from "../../parts/basics";
 import { Download } from "../../parts/Download";
 import { JsonView } from "../../parts/JsonView";
@@ -22,7 +23,6 @@ import {
   isNarrowed,
   isPatch,
   isReshaped,
-  type Preview,
   pageCall,
   previewCall,
   skippedOf,

@@ -1,10 +1,12 @@
 // The query page. Running a query puts it into the URL. Opening such a URL never writes: a patch shows only its preview.
+
 import { useContext, useEffect, useMemo, useState } from "preact/hooks";
-import { counted, queryOf } from "../../format";
+import { queryOf } from "../../format";
+import { BulkOperation } from "../../parts/BulkChange";
 import { Empty, Heading, KnownCollections, Pending, Problem } from "../../parts/basics";
 import { CopyRequest } from "../../parts/CopyRequest";
 import { Editor } from "../../parts/heavy";
-import { Operation, type Started } from "../../parts/Operation";
+import type { Started } from "../../parts/Operation";
 import { go, linkWith, route } from "../../route";
 import { type Answer, ask, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
@@ -162,11 +164,7 @@ function Results({ asked, answer, isOutdated }: ResultsProps) {
   const index = useIndex(database, mayHaveFailed ? outline.Source.Name : undefined, answer.error);
   return (
     <>
-      {started && (
-        <Operation<{ Total: number }> id={started.OperationId} database={database} label={label}>
-          {({ Total }) => `${label} is complete: ${counted(Total, "document")}.`}
-        </Operation>
-      )}
+      {started && <BulkOperation id={started.OperationId} database={database} label={label} />}
       {index && hasStopped(index) && <StoppedIndex database={database} index={index} />}
       {answer.value ? (
         <Outcome asked={asked} found={answer.value} isOutdated={isOutdated} onStarted={setStarted} />

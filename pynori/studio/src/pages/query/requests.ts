@@ -46,11 +46,6 @@ export interface Found extends Record<(typeof EXTRAS)[number], Json> {
 }
 
 /** The documents that a patch or a deletion would touch. `Ids` has the first ones. */
-export interface Preview {
-  Total: number;
-  Ids: string[];
-  IsStale: boolean;
-}
 
 export const checkCall = (database: string, query: string): Call => ({
   path: databasePath(database, "queries/check"),

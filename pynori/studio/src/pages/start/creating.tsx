@@ -13,7 +13,7 @@ import { Form } from "../../parts/Form";
 import { perform } from "../../parts/performing";
 import { go, leave, link } from "../../route";
 import { type Call, databasePath, pathOf, useAnswer } from "../../server";
-import { nodeTag } from "../../session";
+import { memberTag } from "../../session";
 
 const DATABASES_OFFERED = 16;
 
@@ -62,7 +62,7 @@ function creation({ name, copies = "1", ...rest }: Values): Call {
  * has no tag yet, and then none is named.
  */
 const creationHere = ({ name }: Values) =>
-  creation({ name, [`node ${nodeTag.value}`]: /^\w+$/.test(nodeTag.value ?? "") ? "true" : "" });
+  creation({ name, [`node ${memberTag.value}`]: memberTag.value ? "true" : "" });
 
 export function CreateDatabase() {
   const topology = useAnswer<{ Topology: { AllNodes: Record<string, string> } }>({ path: "cluster/topology" }).value;

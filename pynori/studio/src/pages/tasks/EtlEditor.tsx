@@ -1,6 +1,6 @@
 // The editor of the ETL tasks that send documents elsewhere. A test runs one script on one document, and writes nothing.
 import { useState } from "preact/hooks";
-import { joinList, splitList } from "../../formValues";
+import { checkbox, joinList, splitList } from "../../formValues";
 import type { Json } from "../../json";
 import { Problem, useFirstCollection } from "../../parts/basics";
 import { useDefinitionDraft } from "../../parts/definitionDraft";
@@ -21,6 +21,7 @@ interface Transform {
   Collections: string[];
   ApplyToAllDocuments?: boolean;
   Script?: string;
+  Disabled?: boolean;
 }
 
 interface Etl extends Common {
@@ -104,6 +105,13 @@ function ScriptEditor({ database, script, isStored, tested, set }: ScriptProps) 
         value={script.Script ?? ""}
         onChange={(Script) => set({ Script })}
       />
+      {isStored && (
+        <Field
+          label="This script is disabled"
+          {...checkbox(script.Disabled)}
+          onChange={(value) => set({ Disabled: Boolean(value) })}
+        />
+      )}
       {isStored && (
         <Field
           label="Apply it to all documents again"

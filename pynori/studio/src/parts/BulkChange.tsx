@@ -1,0 +1,102 @@
+// Confirms a patch or a deletion by query, and shows its progress.
+import type { ComponentChildren } from "preact";
+import { useRef } from "preact/hooks";
+import { count, counted } from "../format";
+import { type Answer, ask, type Call, refresh, useAnswer } from "../server";
+import { Pending } from "./basics";
+import { Dialog } from "./Dialog";
+import { Form } from "./Form";
+import { Operation, type Started } from "./Operation";
+import { perform } from "./performing";
+
+const IDS_SHOWN_MAX = 10;
+const CHANGED =
+  "Nothing was done, because the documents have changed since they were counted. Check them, and confirm again.";
+
+/** The response of `queries/preview`. `Ids` are those of the first documents. */
+export interface Preview {
+  Total: number;
+  Ids: string[];
+  IsStale: boolean;
+}
+
+/** Tells whether two previews have the same number of documents and, if they list them all, the same ones. */
+function isSameSelection(one: Preview, other: Preview): boolean {
+  const listsAll = one.Ids.length === one.Total;
+  return one.Total === other.Total && (!listsAll || one.Ids.every((id) => other.Ids.includes(id)));
+}
+
+interface Props {
+  /** Returns the title for an amount such as "5 documents". */
+  titleFor: (amount: string) => string;
+  label: string;
+  kind: "primary" | "danger";
+  previewCall: Call;
+  call: Call;
+  typeToConfirm?: string;
+  onStarted: (started: Started) => void;
+  onClose: () => void;
+  /** Further terms and descriptions for the list that names the documents. */
+  children?: ComponentChildren;
+}
+
+/** Counts the documents when it opens and again before it acts. If they have changed in between, it asks once more. */
+export function BulkDialog({ titleFor, previewCall, onStarted, onClose, children, ...form }: Props) {
+  const answer = useAnswer<Preview>(previewCall);
+  const preview = answer.value;
+  const hasAskedAgain = useRef(false); // in a collection that is being written to, the count never stands still
+
+  async function send(label: string, call: Call): Promise<Answer<Started>> {
+    if (hasAskedAgain.current) return perform(label, call);
+    const { value, error } = await ask<Preview>(previewCall);
+    if (!value) return { error };
+    if (isSameSelection(preview!, value)) return perform(label, call);
+    hasAskedAgain.current = true;
+    refresh();
+    return { error: CHANGED };
+  }
+
+  function finish(started: Started) {
+    onClose();
+    onStarted(started);
+  }
+
+  const amount = preview && !preview.IsStale ? counted(preview.Total, "document") : "matching documents";
+  const others = preview && preview.Total > IDS_SHOWN_MAX ? ` and ${count(preview.Total - IDS_SHOWN_MAX)} more` : "";
+  return (
+    <Dialog title={titleFor(amount)} onClose={onClose}>
+      {preview ? (
+        <Form<Started> {...form} send={send} onDone={finish}>
+          <dl class="query-change">
+            {children}
+            <dt>Documents</dt>
+            <dd>{preview.Total ? preview.Ids.slice(0, IDS_SHOWN_MAX).join(", ") + others : "None"}</dd>
+          </dl>
+          {preview.IsStale && <p class="note warning">The index is still catching up, so there may be more.</p>}
+          <p>This applies to the documents that match when it starts. Only revisions or a backup can undo it.</p>
+        </Form>
+      ) : (
+        <>
+          <Pending answer={answer} />
+          <div>
+            <button type="button" onClick={onClose}>
+              Cancel
+            </button>
+          </div>
+        </>
+      )}
+    </Dialog>
+  );
+}
+
+/** Says what a patch or deletion that ended early has left behind. */
+function describePart(processed: number): string {
+  if (!processed) return "No document was changed.";
+  return `It had already processed ${counted(processed, "document")}. Those changes stay, so running it again repeats them.`;
+}
+
+export const BulkOperation = ({ database, id, label }: { database: string; id: number; label: string }) => (
+  <Operation<{ Total: number }> id={id} database={database} label={label} describePart={describePart}>
+    {({ Total }) => `${label} is complete: ${counted(Total, "document")}.`}
+  </Operation>
+);

@@ -1,0 +1,62 @@
+"""A patch, a deletion or an import does what its preview says, and tells what it has done if it fails."""
+
+import json
+import re
+import urllib.request
+
+from playwright.sync_api import expect
+
+from tests.studio.administering import fill, main
+from tests.studio.conftest import confirm, press, put_notes, run_query, visit
+
+
+def notes(*numbers):
+    return [(f"notes/{number}", {"n": number}) for number in numbers]
+
+
+def count(scenario, db, query):
+    body = {"Query": query, "WaitForNonStaleResults": True, "PageSize": 0}
+    return scenario.ask(1, "POST", f"/databases/{db}/queries", body)["TotalResults"]
+
+
+def test_a_patch_that_fails_halfway_says_how_far_it_came(page, scenario, db):
+    put_notes(scenario, db, notes(*range(9_000)))
+    visit(page, scenario.url(1), "databases/query", database=db)
+    run_query(page, "from Notes update { if (this.n == 8000) throw 'boom'; this.p = 1 }")
+    press(page, "Patch these")
+    confirm(page, "Patch")
+    expect(page.get_by_role("alert")).to_contain_text(re.compile("boom.*Those changes stay", re.DOTALL))
+    patched = count(scenario, db, "from Notes where p = 1")
+    expect(page.get_by_role("alert")).to_contain_text(f"already processed {patched:,} documents")
+
+
+def test_delete_all_asks_again_if_the_collection_has_grown(page, scenario, db):
+    put_notes(scenario, db, notes(1))
+    visit(page, scenario.url(1), "databases/documents", database=db, collection="Notes")
+    press(page, "Delete all")
+    dialog = page.get_by_role("dialog")
+    fill(dialog, Type_Notes_to_confirm="Notes")
+    put_notes(scenario, db, notes(2, 3))
+    press(dialog, "Delete all")
+    expect(dialog.get_by_role("alert")).to_contain_text("Nothing was done")
+    expect(dialog.get_by_role("heading")).to_have_text("Delete all 3 documents of Notes?")
+    assert count(scenario, db, "from Notes") == 3
+    confirm(page, "Delete all")
+    expect(main(page)).to_contain_text("The deletion is complete: 3 documents")
+
+
+def test_documents_that_are_picked_at_random_are_not_deleted(page, scenario, db):
+    put_notes(scenario, db, notes(*range(20)))
+    visit(page, scenario.url(1), "databases/query", database=db)
+    run_query(page, "from Notes order by random() limit 2")
+    press(page, "Delete these")
+    expect(page.get_by_role("dialog")).to_contain_text("picks other documents each time")
+    expect(page.get_by_role("dialog").get_by_role("button", name="Delete")).to_have_count(0)
+
+
+def test_an_import_preview_rejects_the_id_of_another_collection(scenario, db):
+    put_notes(scenario, db, notes(1))
+    for collection, replacing, rejected in (("notes", 1, 0), ("Other", 0, 1)):
+        url = f"{scenario.url(1)}/databases/{db}/import?name=a.csv&dry-run=true&id-field=id&collection={collection}"
+        preview = json.load(urllib.request.urlopen(url, b"id,n\nnotes/1,5\n"))
+        assert (preview["RowsReplacing"], len(preview["RejectedRows"])) == (replacing, rejected)
