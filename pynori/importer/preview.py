@@ -103,10 +103,13 @@ def preview(reader: Reader, stored_collection: Callable[[str], str | None] | Non
 
 def _require_collection(id: str, body: bytes, stored: str) -> None:
     """Raise Rejected if a document would replace one of another collection, which the database refuses."""
-    members = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
-    metadata = msgspec.json.decode(members.get("@metadata", b"{}"))
-    collection = metadata.get("@collection") if isinstance(metadata, dict) else None
-    if lower(str(collection or "@empty")) != lower(stored or "@empty"):
+    try:
+        members = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
+        metadata = msgspec.json.decode(members.get("@metadata", b"{}"), type=dict[str, msgspec.Raw] | None) or {}
+        collection = msgspec.json.decode(metadata.get("@collection", b"null"), type=str | None)
+    except msgspec.DecodeError as error:
+        raise Rejected(f"the metadata is invalid: {error}") from error
+    if lower(collection or "@empty") != lower(stored or "@empty"):
         raise Rejected(f"the id '{id}' belongs to a document of the collection '{stored or '@empty'}'")
 
 

@@ -40,9 +40,37 @@ def test_delete_all_asks_again_if_the_collection_has_grown(page, scenario, db):
     press(dialog, "Delete all")
     expect(dialog.get_by_role("alert")).to_contain_text("Nothing was done")
     expect(dialog.get_by_role("heading")).to_have_text("Delete all 3 documents of Notes?")
-    assert count(scenario, db, "from Notes") == 3
+    put_notes(scenario, db, notes(4))
+    press(dialog, "Delete all")
+    expect(dialog.get_by_role("heading")).to_have_text("Delete all 4 documents of Notes?")
+    assert count(scenario, db, "from Notes") == 4
     confirm(page, "Delete all")
-    expect(main(page)).to_contain_text("The deletion is complete: 3 documents")
+    expect(main(page)).to_contain_text("The deletion is complete: 4 documents")
+
+
+def test_a_deletion_that_is_cancelled_during_the_recount_is_not_sent(page, scenario, db):
+    put_notes(scenario, db, notes(1))
+    visit(page, scenario.url(1), "databases/documents", database=db, collection="Notes")
+    press(page, "Delete all")
+    dialog = page.get_by_role("dialog")
+    fill(dialog, Type_Notes_to_confirm="Notes")
+    page.route("**/queries/preview*", lambda route: None)  # the recount never ends
+    press(dialog, "Delete all")
+    press(dialog, "Cancel")
+    expect(page.get_by_role("alert")).to_contain_text("Cancelled. No document was changed.")
+    assert count(scenario, db, "from Notes") == 1
+
+
+def test_a_confirmed_deletion_does_not_follow_a_concurrent_change(page, scenario, db, refusals):
+    put_notes(scenario, db, notes(1))
+    visit(page, scenario.url(1), "databases/edit", database=db, id="notes/1")
+    press(page, "Delete")
+    put_notes(scenario, db, [("notes/1", {"n": "theirs"})])
+    expect(main(page)).to_contain_text("A:2")
+    refusals.add(409)
+    press(page.get_by_role("dialog"), "Delete")
+    expect(page.get_by_role("dialog")).to_contain_text("Nothing was deleted")
+    assert count(scenario, db, "from Notes") == 1
 
 
 def test_documents_that_are_picked_at_random_are_not_deleted(page, scenario, db):

@@ -215,7 +215,14 @@ def test_menus_forms_and_search(page: Page, scenario: Scenario, db: str) -> None
     press(page, "Apply")
     expect(ids(page)).to_have_text(["n1"])
     press(page, "Clear all")
-    searches = [("TE bla", ["n1"]), ("wi-fi", ["n0"]), ("wi-f", ["n0"]), ("GRÖ 東京 ann@example.com", ["n1"])]
+    searches = [
+        ("TE bla", ["n1"]),
+        ("wi-fi", ["n0"]),
+        ("wi-f", ["n0"]),
+        ("ann@example.org", []),
+        ("c++", []),
+        ("GRÖ 東京 ann@example.com", ["n1"]),
+    ]
     for text, found in [*searches, ("coffee of the day", ["n2"]), (MARKUP, [])]:
         page.get_by_label("Search the text").fill(text)
         press(page, "Find")

@@ -32,3 +32,20 @@ def test_a_schema_is_added_checked_and_removed(page: Page, scenario: Scenario, d
     press(row(page, "Notes"), "Remove")
     confirm(page, "Remove")
     expect(main(page)).to_contain_text("No collection has a schema")
+
+
+def test_a_removal_does_not_follow_a_concurrent_change(page, scenario, db, refusals):
+    def set_schemas(*collections):
+        validators = {collection: {"Schema": "{}"} for collection in collections}
+        scenario.ask(
+            1, "POST", f"/databases/{db}/admin/schema-validation/config", {"ValidatorsPerCollection": validators}
+        )
+
+    set_schemas("Notes")
+    visit(page, scenario.url(1), "databases/settings", database=db, view="Schemas")
+    press(page, "Remove")
+    set_schemas("Notes", "Orders")
+    expect(main(page)).to_contain_text("Orders")
+    refusals.add(412)
+    press(page.get_by_role("dialog"), "Remove")
+    expect(page.get_by_role("dialog")).to_contain_text("Nothing was removed")

@@ -16,7 +16,7 @@ from pynori.limits import BY_QUERY_BATCH
 from pynori.queries import by_query
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.service import parsed
-from pynori.rql.ast import Call, Query
+from pynori.rql.ast import Query, is_call
 from pynori.runtime.studio_files import PAGE_FIELDS, START, page_files
 from pynori.server.base.bodies import TEXT, typed
 
@@ -79,9 +79,9 @@ async def preview_query(request: Request) -> Response:
 
 
 def _picks_at_random(query: Query) -> bool:
-    is_cut = query.skip is not None or query.take is not None or query.filter is not None
+    is_cut = query.skip is not None or query.take is not None or query.filter_limit is not None
     keys = (order.expression for order in query.order_by)
-    return is_cut and any(isinstance(key, Call) and key.name.lower() == "random" and not key.arguments for key in keys)
+    return is_cut and any(is_call(key, "random") and not key.arguments for key in keys)
 
 
 async def try_patch(request: Request) -> Response:

@@ -15,6 +15,8 @@ export interface Call {
   as?: "exact" | "text" | "blob";
   /** A status beside 2xx whose body is a value. */
   acceptedStatus?: number;
+  /** Marks a GET that belongs to a change. Like the change, it fails at once while the user is signed out. */
+  isPartOfChange?: boolean;
 }
 
 /** The outcome of a call. It has neither a value nor an error while the server is working. */
@@ -123,7 +125,7 @@ export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answe
       if (!UNAUTHENTICATED_CODES.includes(answer.headers?.get("Pynori-Error") ?? "")) return answer;
       needsSignIn.value = true;
     }
-    if (methodOf(call) !== "GET") signedOutFailures.value++;
+    if (methodOf(call) !== "GET" || call.isPartOfChange) signedOutFailures.value++;
     else if (!abort?.aborted) await untilSignedIn(abort);
     if (needsSignIn.peek()) return SIGNED_OUT;
   }

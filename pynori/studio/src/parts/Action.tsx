@@ -1,5 +1,5 @@
 // A button that sends a request: at once, or from a dialog.
-import { useState } from "preact/hooks";
+import { useRef, useState } from "preact/hooks";
 import { may, type Need } from "../session";
 import { Dialog } from "./Dialog";
 import type { Values } from "./Field";
@@ -22,6 +22,9 @@ interface ActionProps<Value> extends FormProps<Value> {
 export function Action<Value>(props: ActionProps<Value>) {
   const { label, title, call, onDone, done } = props;
   const [isActive, setActive] = useState(false);
+  // A condition is about what the user saw before opening the dialog, so it must not follow the page's polling.
+  const callWhenOpened = useRef(call);
+  if (!isActive || !props.ifOutdated) callWhenOpened.current = call;
   const asks = Boolean(title || props.fields || props.children);
   if (props.needs && !may(props.needs)) return null;
 
@@ -50,7 +53,7 @@ export function Action<Value>(props: ActionProps<Value>) {
       </button>
       {isActive && asks && (
         <Dialog title={title ?? label} isWide={props.isWide} onClose={() => setActive(false)}>
-          <Form {...props} label={props.submit ?? label} onDone={finish} />
+          <Form {...props} call={callWhenOpened.current} label={props.submit ?? label} onDone={finish} />
         </Dialog>
       )}
     </>

@@ -1,8 +1,8 @@
 // Confirms a patch or a deletion by query, and shows its progress.
 import type { ComponentChildren } from "preact";
-import { useRef } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { count, counted } from "../format";
-import { type Answer, ask, type Call, refresh, useAnswer } from "../server";
+import { type Answer, ask, type Call, useAnswer } from "../server";
 import { Pending } from "./basics";
 import { Dialog } from "./Dialog";
 import { Form } from "./Form";
@@ -10,6 +10,8 @@ import { Operation, type Started } from "./Operation";
 import { perform } from "./performing";
 
 const IDS_SHOWN_MAX = 10;
+const GROWTH_TOLERATED = 0.05; // in a collection that is being written to, the count never stands still
+const CANCELLED = "Cancelled. No document was changed.";
 const CHANGED =
   "Nothing was done, because the documents have changed since they were counted. Check them, and confirm again.";
 
@@ -20,10 +22,10 @@ export interface Preview {
   IsStale: boolean;
 }
 
-/** Tells whether two previews have the same number of documents and, if they list them all, the same ones. */
-function isSameSelection(one: Preview, other: Preview): boolean {
-  const listsAll = one.Ids.length === one.Total;
-  return one.Total === other.Total && (!listsAll || one.Ids.every((id) => other.Ids.includes(id)));
+/** Returns how many documents have joined a selection. Unless the previews list all ids, this is a lower bound. */
+function countAdded(before: Preview, now: Preview): number {
+  const listAll = [before, now].every(({ Ids, Total }) => Ids.length === Total);
+  return listAll ? now.Ids.filter((id) => !before.Ids.includes(id)).length : Math.max(0, now.Total - before.Total);
 }
 
 interface Props {
@@ -40,19 +42,19 @@ interface Props {
   children?: ComponentChildren;
 }
 
-/** Counts the documents when it opens and again before it acts. If they have changed in between, it asks once more. */
+/** Counts the documents when it opens and again before it acts. If others have joined them, it asks again. */
 export function BulkDialog({ titleFor, previewCall, onStarted, onClose, children, ...form }: Props) {
   const answer = useAnswer<Preview>(previewCall);
-  const preview = answer.value;
-  const hasAskedAgain = useRef(false); // in a collection that is being written to, the count never stands still
+  const [recounted, setRecounted] = useState<Preview>();
+  const preview = recounted ?? answer.value;
 
-  async function send(label: string, call: Call): Promise<Answer<Started>> {
-    if (hasAskedAgain.current) return perform(label, call);
-    const { value, error } = await ask<Preview>(previewCall);
+  async function send(label: string, call: Call, left: AbortSignal): Promise<Answer<Started>> {
+    const { value, error } = await ask<Preview>(previewCall, left);
+    if (left.aborted) return { error: CANCELLED };
     if (!value) return { error };
-    if (isSameSelection(preview!, value)) return perform(label, call);
-    hasAskedAgain.current = true;
-    refresh();
+    const addedMax = recounted ? recounted.Total * GROWTH_TOLERATED : 0;
+    if (countAdded(preview!, value) <= addedMax) return perform(label, call);
+    setRecounted(value);
     return { error: CHANGED };
   }
 
@@ -92,7 +94,7 @@ export function BulkDialog({ titleFor, previewCall, onStarted, onClose, children
 /** Says what a patch or deletion that ended early has left behind. */
 function describePart(processed: number): string {
   if (!processed) return "No document was changed.";
-  return `It had already processed ${counted(processed, "document")}. Those changes stay, so running it again repeats them.`;
+  return `It had already processed ${counted(processed, "document")}. Those changes stay. A patch that is run again may change them twice.`;
 }
 
 export const BulkOperation = ({ database, id, label }: { database: string; id: number; label: string }) => (

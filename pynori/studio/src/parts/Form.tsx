@@ -1,14 +1,14 @@
 // A form that sends one request. What is typed into it counts as unsaved work until that request succeeds.
 
 import type { ComponentChildren } from "preact";
-import { useCallback, useContext, useState } from "preact/hooks";
+import { useCallback, useContext, useLayoutEffect, useState } from "preact/hooks";
 import type { Answer, Call } from "../server";
 import { EnclosingDialog, ReportEdit, useUnsaved } from "../unsaved";
 import { Problem } from "./basics";
 import { CopyRequest } from "./CopyRequest";
 import { Field, type FieldSpec, type Values } from "./Field";
 import { Frozen } from "./Frozen";
-import { announce, perform } from "./performing";
+import { announce, announceFailure, perform } from "./performing";
 
 const CONDITION_STATUSES = [409, 412];
 
@@ -28,8 +28,8 @@ export interface FormProps<Value> {
   onDone?: (value: Value, values: Values) => void;
   /** Adds a Cancel button. A form in a dialog has one anyway, which closes the dialog. */
   onCancel?: () => void;
-  /** Takes the place of `perform`. It may throw an Error too. */
-  send?: (label: string, call: Call) => Promise<Answer<Value>>;
+  /** Takes the place of `perform`. It may throw an Error too, and must begin no change once the user has `left` the form. */
+  send?: (label: string, call: Call, left: AbortSignal) => Promise<Answer<Value>>;
   /** The error to show if the request's condition does not hold. */
   ifOutdated?: string;
   /** Tells whether there is unsaved work, for a caller that knows better than the count of edits. */
@@ -53,6 +53,8 @@ export function Form<Value>(props: FormProps<Value>) {
   const [savedEditCount, setSavedEditCount] = useState(0);
   const countEdit = useCallback(() => setEditCount((last) => last + 1), []);
   useUnsaved(props.hasChanges ?? editCount > savedEditCount);
+  const [leaving] = useState(() => new AbortController());
+  useLayoutEffect(() => () => leaving.abort(), []);
   const dialog = useContext(EnclosingDialog);
   const cancel = props.onCancel ?? dialog?.close;
   const values = { ...valuesOf(fields), ...changed };
@@ -73,11 +75,12 @@ export function Form<Value>(props: FormProps<Value>) {
     const request = !isHeld && buildCall();
     if (!request) return;
     setState({ isBusy: true });
-    const { send = perform<Value> } = props;
-    const answer = await send(label, request).catch((thrown: Error): Answer<Value> => ({ error: thrown.message }));
+    const sending = props.send?.(label, request, leaving.signal) ?? perform<Value>(label, request);
+    const answer = await sending.catch((thrown: Error): Answer<Value> => ({ error: thrown.message }));
     const refusal = CONDITION_STATUSES.includes(answer.status ?? 0) ? props.ifOutdated : undefined;
     const error = refusal ?? answer.error ?? (props.check?.(answer.value!) || undefined);
     setState({ error });
+    if (error && leaving.signal.aborted) announceFailure(label, request, error);
     if (error) return;
     setSavedEditCount(editCount);
     if (props.done) announce(label, request, props.done);

@@ -78,14 +78,14 @@ export function useDefinitionDraft<Definition, Draft extends object, Stored = De
   }
 
   /** Sends the call that `callFor` has built. If only something beside the edited part has changed, it tries again. */
-  async function send<Value>(label: string, call: Call): Promise<Answer<Value>> {
+  async function send<Value>(label: string, call: Call, left: AbortSignal): Promise<Answer<Value>> {
     let response = await perform<Value>(label, call);
     if (response.status === 412 && (!source || call.headers === IS_NEW)) {
       return { ...response, error: `Not saved: this name is taken. Choose another one, or edit that ${noun}.` };
     }
     if (response.status === 412) {
       const fresh = await reread();
-      if (fresh && !clashesWith(fresh)) response = await perform<Value>(label, callFor(fresh));
+      if (fresh && !clashesWith(fresh) && !left.aborted) response = await perform<Value>(label, callFor(fresh));
     }
     if (response.status === 412)
       return { ...response, error: `Not saved: the ${noun} has changed since you opened it.` };

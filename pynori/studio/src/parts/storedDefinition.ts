@@ -48,7 +48,7 @@ export function useStoredDefinition<Stored>(source?: Source) {
 
   async function reread(): Promise<Versioned<Stored> | undefined> {
     if (!source) return undefined;
-    const { value } = await ask<Versioned<Stored>>({ path });
+    const { value } = await ask<Versioned<Stored>>({ path, isPartOfChange: true });
     if (value) latest.current.stored = value;
     redraw({});
     return value;

@@ -66,8 +66,8 @@ function put(escaped: string, value: string, ttlMs: number | undefined, headers:
 
 const ttlMsOf = ({ ttl }: Values) => (parseCount("The expiration", ttl) ?? 0) * 1_000 || undefined;
 
-const withExpiration = (value: string, entry?: Entry) =>
-  entry?.ttl_ms ? `${value}\n(expires in ${duration(entry.ttl_ms)})` : value;
+const withExpiration = (value: string, ttlMs?: number | null) =>
+  ttlMs ? `${value}\n(expires in ${duration(ttlMs)})` : value;
 
 const OUTDATED = "Nothing was changed, because someone else has changed or deleted the key.";
 
@@ -84,12 +84,23 @@ interface ChangeProps {
 /** Shows the dialog that edits or deletes one key. */
 function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
   const escaped = escapedKey(entry);
-  const [{ expected, seenAt }, setExpected] = useState({ expected: entry as Entry | undefined, seenAt: listedAt });
-  const fields = valueFields({ ...entry, ttl_ms: expected?.ttl_ms });
+  const [expected, setExpected] = useState<Entry | undefined>(entry);
+  const [lifetime, setLifetime] = useState({ ms: entry.ttl_ms, seenAt: listedAt });
+  const fields = valueFields({ ...entry, ttl_ms: lifetime.ms });
+  const isTtlEdited = (values: Values) => values.ttl !== valuesOf(fields).ttl;
+  function keepMine() {
+    setExpected(listed);
+    if (listed) setLifetime({ ms: listed.ttl_ms, seenAt: listedAt });
+  }
+  /** Describes the key as a save after "Keep mine" would store it. */
+  function describeMine(values: Values): string {
+    if (isTtlEdited(values)) return withExpiration(values.value, Number(values.ttl) * 1_000);
+    return withExpiration(values.value, listed ? listed.ttl_ms : lifetime.ms);
+  }
   function save(values: Values): Call {
     // An expiration that was not edited stays at its time.
-    const keepsExpiration = expected?.ttl_ms && values.ttl === valuesOf(fields).ttl;
-    const ttlMs = keepsExpiration ? Math.max(1, seenAt + expected.ttl_ms! - Date.now()) : ttlMsOf(values);
+    const keepsExpiration = lifetime.ms && !isTtlEdited(values);
+    const ttlMs = keepsExpiration ? Math.max(1, lifetime.seenAt + lifetime.ms! - Date.now()) : ttlMsOf(values);
     return put(escaped, values.value, ttlMs, expected ? condition(expected) : IS_NEW);
   }
   return (
@@ -110,13 +121,13 @@ function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
         />
       ) : (
         <Form label="Save" done="The key was saved." ifOutdated={OUTDATED} onDone={onClose} fields={fields} call={save}>
-          {({ value }) =>
+          {(values) =>
             !isSame(listed?.version, expected?.version) && (
               <Clash
                 noun="key"
-                stored={listed && withExpiration(listed.value ?? "(binary)", listed)}
-                mine={withExpiration(value, expected)}
-                onKeep={() => setExpected({ expected: listed, seenAt: listedAt })}
+                stored={listed && withExpiration(listed.value ?? "(binary)", listed.ttl_ms)}
+                mine={describeMine(values)}
+                onKeep={keepMine}
                 onDiscard={onClose}
               />
             )

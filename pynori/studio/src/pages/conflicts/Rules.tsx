@@ -249,7 +249,7 @@ function Overview({ database }: { database: string }) {
           kind="danger"
           title={`Delete the merge script of ${name}?`}
           call={conditional(saving(database, solver, { ResolveByCollection: without(solver, name) }), stored.Version)}
-          ifOutdated="Nothing was deleted, because someone else has just changed the rules. Try again."
+          ifOutdated="Nothing was deleted, because someone else has just changed the rules. Close this dialog to see the change."
           done="The script was deleted."
         />
       </>

@@ -37,7 +37,7 @@ function entryOf(result: string): Entry {
 
 const expiryOf = (entry: Entry): string => JSON.parse(entry.metadata.get("@expires") ?? "null") ?? "";
 
-const withMetadata = (text: string, { metadata }: Entry) =>
+const withMetadata = (text: string, metadata: Entry["metadata"]) =>
   metadata.size ? `${text}\n@metadata: ${pretty(objectOf(metadata))}` : text;
 
 /** Returns an error message if the server rejected a change because the value had changed in the meantime. */
@@ -73,13 +73,18 @@ function Change({ database, opened, onClose }: ChangeProps) {
     value: toLocalInput(+dateOf(expiryOf(replaced))),
     hint: "In local time. Empty: never.",
   };
-  function call({ key = opened.Key, expires }: Values) {
-    const problem = jsonProblem(text);
-    if (problem) throw new Error(`The value is not valid JSON (a string needs quotes): ${problem.message}`);
-    const metadata = new Map(replaced.metadata);
+  /** Returns the metadata of a value that replaces an entry. */
+  function metadataAfter(entry: Entry, expires: string) {
+    const metadata = new Map(entry.metadata);
     // An expiration that was not edited keeps its stored text, which is more precise than the input.
     if (expires !== expiry.value) metadata.delete("@expires");
     if (expires !== expiry.value && expires) metadata.set("@expires", JSON.stringify(new Date(expires)));
+    return metadata;
+  }
+  function call({ key = opened.Key, expires }: Values) {
+    const problem = jsonProblem(text);
+    if (problem) throw new Error(`The value is not valid JSON (a string needs quotes): ${problem.message}`);
+    const metadata = metadataAfter(replaced, expires);
     const body = `{"Object": ${text}${metadata.size ? `, "@metadata": ${objectOf(metadata)}` : ""}}`;
     return { method: "PUT", path: databasePath(database, "cmpxchg", { key, index: replaced.Index }), body };
   }
@@ -93,15 +98,19 @@ function Change({ database, opened, onClose }: ChangeProps) {
         done="The value was saved."
         onDone={onClose}
       >
-        <Editor label="Value" language="json" value={text} onChange={setText} lines={5} />
-        {hasClash && (
-          <Clash
-            noun="value"
-            stored={stored && withMetadata(pretty(stored.text), stored)}
-            mine={withMetadata(text, replaced)}
-            onKeep={() => setReplaced(stored ?? { ...replaced, Index: 0 })}
-            onDiscard={onClose}
-          />
+        {({ expires }) => (
+          <>
+            <Editor label="Value" language="json" value={text} onChange={setText} lines={5} />
+            {hasClash && (
+              <Clash
+                noun="value"
+                stored={stored && withMetadata(pretty(stored.text), stored.metadata)}
+                mine={withMetadata(text, metadataAfter(stored ?? replaced, expires))}
+                onKeep={() => setReplaced(stored ?? { ...replaced, Index: 0 })}
+                onDiscard={onClose}
+              />
+            )}
+          </>
         )}
       </Form>
     </Dialog>

@@ -215,7 +215,7 @@ function Existing({ database, id }: { database: string; id: string }) {
             needs="write"
             title={`Delete the document ${id}?`}
             done="The document was deleted."
-            ifOutdated="Nothing was deleted, because someone else has just changed the document."
+            ifOutdated="Nothing was deleted, because someone else has just changed the document. Close this dialog to see the change."
             call={{ method: "DELETE", path, headers: { "If-Match": `"${vector}"` } }}
             onDone={() => leave(linkWithin("databases/documents", { collection }))}
           >

@@ -71,7 +71,7 @@ function Outlook({ database, id, stored, head, carried }: Props & { stored: Stor
   const path = databasePath(database, "revisions", { id, pageSize: 1 });
   const newest = useAnswer<{ Results: JsonObject[] }>({ path, as: "exact" }, undefined, stored).value?.Results[0];
   const rules = useStoredDefinition<Rules>({ database, kind: "revisions" }).stored;
-  if (!newest || !rules) return null;
+  if (!newest || !rules) return <p class="note warning">It is not known yet whether this can be undone.</p>;
   const [rule, ruleAfterwards] = [stored.head, head].map((version) => ruleFor(rules.Definition, collectionOf(version)));
   const isMoved = collectionOf(stored.head) !== collectionOf(head);
   const ageMs = Date.now() - +dateOf(metadata(stored.head, "@last-modified"));

@@ -21,10 +21,10 @@ export interface Stored {
 /** Loads a document. With `isFollowed` it is polled for changes, unless it is large. */
 export function useStored(database: string, id?: string, isFollowed?: boolean) {
   const last = useRef<Stored>();
-  const isPolled = isFollowed && last.current && last.current.sizeBytes <= POLLED_SIZE_BYTES_MAX;
+  const [isSmall, setSmall] = useState(false);
   const answer = useAnswer<string>(
     id ? { path: databasePath(database, "docs", { id }), as: "text" } : undefined,
-    isPolled ? POLL_MS : undefined,
+    isFollowed && isSmall ? POLL_MS : undefined,
   );
   const stored = useMemo((): Stored | undefined => {
     const [text = "null"] = answer.value ? resultsOf(answer.value) : [];
@@ -34,6 +34,8 @@ export function useStored(database: string, id?: string, isFollowed?: boolean) {
   }, [answer.value]);
   // A request that failed says nothing about the document, and must not close its editor.
   if (answer.value || answer.status === 404 || answer.status === 409) last.current = stored;
+  const sizeBytes = last.current?.sizeBytes ?? Infinity;
+  useLayoutEffect(() => setSmall(sizeBytes <= POLLED_SIZE_BYTES_MAX), [sizeBytes]);
   return { answer, stored: last.current };
 }
 

@@ -31,7 +31,8 @@ const ONE_LINE_LENGTH_MAX = 60;
 
 /** Returns the stored text of a document, or throws an Error. */
 async function readDocument(database: string, id: string): Promise<string> {
-  const { value, error, status } = await ask<string>({ path: databasePath(database, "docs", { id }), as: "text" });
+  const path = databasePath(database, "docs", { id });
+  const { value, error, status } = await ask<string>({ path, as: "text", isPartOfChange: true });
   if (status === 404) throw new Error(`${id} has been deleted.`);
   if (status === CONCURRENCY_STATUS) throw new Error(`${id} is in conflict. Resolve that first.`);
   if (value === undefined) throw new Error(error);
@@ -163,7 +164,7 @@ export function ValueEditor({ database, id, steps, anchor, hasChanges, onClose }
               Save
             </button>
           )}
-          <button type="button" onClick={onClose}>
+          <button type="button" disabled={state.isBusy} onClick={onClose}>
             Cancel
           </button>
         </div>

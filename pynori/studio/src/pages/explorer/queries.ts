@@ -104,21 +104,25 @@ function termOf(word: string, ending: string): string {
   return ending ? `${word}${ending} "${word}"` : `"${word}"`;
 }
 
+/** Returns conditions, of which one holds if a field has the word. */
+function waysToFind(field: string, word: string, ending: string): string[] {
+  const searchFor = (term: string) => `search(${field}, ${literal(term)})`;
+  const whole = searchFor(termOf(word, ending));
+  // The beginning of a word that the index splits, such as Jean-L, is found only by its parts.
+  const parts = word.split(/[-/]/).filter((part) => part && !STOP_WORDS.has(part.toLowerCase()));
+  if (!ending || parts.length < 2) return [whole];
+  const terms = parts.map((part, index) => termOf(part, index === parts.length - 1 ? ending : ""));
+  return [whole, `(${terms.map(searchFor).join(" and ")})`];
+}
+
 /** Requires each word of the text in one of the fields. With the `ending` "*", the beginning of a word is enough. */
 function search(fields: string[], text: string, ending: string): string {
   const significant = wordsOf(text).filter((word) => !STOP_WORDS.has(word.toLowerCase()));
   const words = significant.length ? significant : wordsOf(text);
   if (!words.length || !fields.length) return "false";
-  function inAnyField(term: string): string {
-    const alternatives = fields.map((field) => `search(${field}, ${literal(term)})`).join(" or ");
-    return fields.length > 1 ? `(${alternatives})` : alternatives;
-  }
   const conditions = words.map((word) => {
-    const whole = inAnyField(termOf(word, ending));
-    // The beginning of a word that the index splits, such as Jean-L, is found only by its parts.
-    const parts = word.split(/[^\p{L}\p{N}\p{M}]+/u).filter((part) => part && !STOP_WORDS.has(part.toLowerCase()));
-    if (!ending || !parts.length || parts[0] === word) return whole;
-    return `(${whole} or (${parts.map((part) => inAnyField(part + ending)).join(" and ")}))`;
+    const alternatives = fields.flatMap((field) => waysToFind(field, word, ending));
+    return alternatives.length > 1 ? `(${alternatives.join(" or ")})` : alternatives[0];
   });
   return conditions.join(" and ");
 }

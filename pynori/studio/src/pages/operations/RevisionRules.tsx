@@ -113,7 +113,7 @@ export function RevisionRules({ database }: { database: string }) {
         kind="danger"
         title={`Remove the rule for ${collection || "all other collections"}?`}
         call={conditional(saving(database, stored.Definition, collection), stored.Version)}
-        ifOutdated="Nothing was removed, because someone else has just changed the rules. Try again."
+        ifOutdated="Nothing was removed, because someone else has just changed the rules. Close this dialog to see the change."
         done="The rule was removed."
       >
         <p>The revisions that exist are kept.</p>

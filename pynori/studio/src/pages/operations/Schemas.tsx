@@ -130,7 +130,7 @@ export function Schemas({ database }: { database: string }) {
         kind="danger"
         title={`Remove the schema of ${collection}?`}
         call={conditional(saving(database, collection), stored.Version)}
-        ifOutdated="Nothing was removed, because someone else has just changed the schemas. Try again."
+        ifOutdated="Nothing was removed, because someone else has just changed the schemas. Close this dialog to see the change."
         done="The schema was removed."
       >
         <p>The collection then accepts any document.</p>

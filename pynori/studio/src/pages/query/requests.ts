@@ -45,8 +45,6 @@ export interface Found extends Record<(typeof EXTRAS)[number], Json> {
   DurationInMs: Json;
 }
 
-/** The documents that a patch or a deletion would touch. `Ids` has the first ones. */
-
 export const checkCall = (database: string, query: string): Call => ({
   path: databasePath(database, "queries/check"),
   body: { Query: query },
