@@ -16,6 +16,7 @@ from pynori.documents.database import Database, DatabaseOptions
 from pynori.dumps.catalog import Catalog, CatalogTarget, option_of
 from pynori.dumps.exporting import export_pieces
 from pynori.dumps.importing import run_import
+from pynori.dumps.merging import merge_configuration
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
@@ -74,7 +75,7 @@ class OpenFolder:
 
     def import_dump(self, file: IO[bytes], options: DumpOptions, result: DumpResult) -> None:
         """Once for each opening."""
-        target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database)
+        target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database, options.is_restore)
         self.on_loop(self._follow_schemas)
         run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
         self.on_loop(self._follow_schemas)  # the dump may have brought others
@@ -103,8 +104,9 @@ class OpenFolder:
 class _FolderTarget(CatalogTarget):
     """A folder also keeps the configuration of revisions, expiration and time series, unless a server does that."""
 
-    def __init__(self, indexes: Indexes, directory: Path, database: Database) -> None:
+    def __init__(self, indexes: Indexes, directory: Path, database: Database, is_restore: bool) -> None:
         super().__init__(indexes)
+        self._is_restore = is_restore
         self._directory = directory
         self._key = database.options.key
         store = FolderStore(read_configuration(directory, self._key).get(RECORD_FIELD, ()), self._save_subscriptions)
@@ -122,8 +124,10 @@ class _FolderTarget(CatalogTarget):
 
     async def put_record_part(self, name: str, value: Any) -> None:
         if name in CONFIGURATIONS and isinstance(value, dict) and data_directory_of(self._directory) is None:
-            record = read_configuration(self._directory, self._key) | {name: CONFIGURATIONS[name](value)}
-            save_configuration(self._directory, record, self._key)
+            record = read_configuration(self._directory, self._key)
+            replaced = None if self._is_restore else record.get(name)
+            merged = merge_configuration(name, replaced, CONFIGURATIONS[name](value))
+            save_configuration(self._directory, record | {name: merged}, self._key)
         else:
             await super().put_record_part(name, value)
 

@@ -117,6 +117,8 @@ def test_nobody_grants_or_revokes_more_than_they_have(node: Node) -> None:
         ({"SecurityClearance": "ClusterNode"}, 400),
         ({"Permissions": {"own": "All"}}, 400),
         ({"NotAfter": "2020-01-01"}, 400),
+        ({"NotAfter": ""}, 400),
+        ({"SecurityClearance": "Operator", "Permissions": {"Shop": "Read"}}, 400),
         ({"Expires": "2999-01-01"}, 400),
     ],
 )

@@ -203,6 +203,18 @@ def test_an_import_of_a_dump_leaves_out_what_does_not_fit(place: str, tmp_path: 
     assert ids_at(place) == {"users/old", "users/3"}
 
 
+def test_an_import_of_a_dump_keeps_the_schemas_of_other_collections(place: str, tmp_path: Path) -> None:
+    with pynori.open(tmp_path / "other") as db:
+        db.collection("Orders").set_schema({"required": ["total"]})
+    dump = tmp_path / "other.ravendbdump"
+    run("export", *target_options(str(tmp_path / "other")), "--output", dump)
+    run("import", dump, *target_options(place))
+    with pynori.open(place) as db:
+        for collection in ("Users", "Orders"):
+            with pytest.raises(SchemaViolation):
+                db.collection(collection).put({})
+
+
 def test_dumps_copies_and_backups_carry_the_schema_and_older_documents(place: str, tmp_path: Path, server) -> None:
     dump = tmp_path / "db.ravendbdump"
     run("export", *target_options(place), "--output", dump)

@@ -6,10 +6,11 @@ import asyncio
 from typing import Any
 
 from pynori.documents.schema_report import SchemaScan
+from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import as_pynori_error
-from pynori.parts.schemas import FIELD, changed_schemas, checked_schemas
+from pynori.parts.schemas import FIELD, VALIDATORS, changed_schemas, checked_schemas
 from pynori.server.databases.schema_support import require_schema_support
 
 
@@ -22,6 +23,8 @@ def get_configuration(request: Request) -> Response:
 async def configure(request: Request) -> Response:
     """Replace the schemas of all collections, or only that of `OnlyCollection`."""
     given = request.json_object()
+    if given and given.keys().isdisjoint(("Disabled", VALIDATORS, "OnlyCollection")):  # it would remove all schemas
+        raise InvalidArgument(f"the configuration needs '{VALIDATORS}', got '{min(given)[:60]}'")
     checked = await asyncio.to_thread(checked_schemas, given)
     await require_schema_support(request.server.state, checked)
 

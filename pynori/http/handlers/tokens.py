@@ -38,6 +38,10 @@ async def create(request: Request) -> Response:
     rights = given_rights(definition)
     if rights.clearance == "ClusterNode":
         raise InvalidArgument("a token cannot have the clearance ClusterNode, because nodes use certificates")
+    if rights.permissions and rights.clearance != "ValidUser":
+        raise InvalidArgument(f"the clearance {rights.clearance} covers all databases, so it takes no 'Permissions'")
+    if definition.get("NotAfter") == "":
+        raise InvalidArgument("'NotAfter' must be a timestamp, or null for a token that never expires")
     if mask_tokens(rights.name) != rights.name:
         raise InvalidArgument("'Name' must not contain a token")
     now = server.clock.now()

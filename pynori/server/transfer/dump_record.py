@@ -15,6 +15,7 @@ from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.records import DEFAULTS, Record, checked_lock_mode
 from pynori.documents.time_rules import TIME_RULES
 from pynori.dumps.catalog import OWN_PREFIX, is_set, option_of
+from pynori.dumps.merging import merge_configuration
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import REFUSALS
@@ -105,9 +106,7 @@ class RecordImport:
             raise InvalidArgument("only a database admin may import it")
         if field in CONFIGURATIONS:
             configuration = CONFIGURATIONS[field](_typed(field, value, OBJECT))
-            if field == "SchemaValidation" and not self._options.is_restore:
-                await require_schema_support(self._state, configuration)
-            await self._set(field, configuration)
+            await self._put_configuration(field, configuration)
         elif field == SOLVER:
             rules = await asyncio.to_thread(code_checks.checked_solver, _typed(field, value, OBJECT), self._scripts)
             await self._set(field, rules)
@@ -128,6 +127,17 @@ class RecordImport:
 
     async def _set(self, field: str, value: object) -> None:
         await self._change(field, lambda record: record.update({field: value}))
+
+    async def _put_configuration(self, field: str, imported: Mapping[str, Any]) -> None:
+        def merge(record: Record) -> None:
+            record[field] = merge_configuration(field, record.get(field), imported)
+
+        if self._options.is_restore:  # each file of a chain has the whole record
+            await self._set(field, imported)
+            return
+        if field == "SchemaValidation":
+            await require_schema_support(self._state, imported)
+        await self._change(field, merge)
 
     async def _put_settings(self, given: list[dict[str, Any]]) -> None:
         kept = {}
