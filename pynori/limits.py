@@ -20,6 +20,7 @@ DOCUMENT_SIZE_BYTES_MAX: Final = 64 * MIB
 SCHEMA_SIZE_BYTES_MAX: Final = 256 * KIB  # the JSON Schema of one collection
 SCHEMAS_SIZE_MAX: Final = 1 * MIB  # characters of all schemas of a database, which its record holds
 SCHEMA_TIME_MS_MAX: Final = 30_000  # for one request to the child process that validates documents
+SCHEMA_MEMORY_BYTES_MAX: Final = 2_048 * MIB  # of that process
 SCHEMA_VIOLATIONS_MAX: Final = 10  # broken rules that are named for one document
 SCHEMA_REPORT_ERRORS: Final = 1_024  # documents that a report lists by default
 SCHEMA_REPORT_ERRORS_MAX: Final = 10_000  # and at most

@@ -19,12 +19,13 @@ from typing import IO
 import msgspec
 
 from pynori import limits
-from pynori.errors import DatabaseClosed, InvalidArgument, LimitExceeded, OperationFailed
+from pynori.errors import DatabaseClosed, InvalidArgument, LimitExceeded, Unavailable
 from pynori.runtime.clock import SystemClock
 from pynori.schemas.schema import Violation, compile_schema
 
 _IDLE_SECONDS = 60  # after which a child ends; the parent stops using it at half of that
 _SIZE_FIELD_BYTES = 8
+_OUT_OF_MEMORY_STATUS = 3
 
 
 class SchemaChild:
@@ -89,7 +90,7 @@ class SchemaChild:
                 env=environment,
             )
         except OSError as error:
-            raise OperationFailed(f"cannot start a process for schema validation: {error}") from error
+            raise Unavailable(f"cannot start a process for schema validation: {error}") from error
         return self._process
 
     def _stop(self) -> int:
@@ -104,11 +105,16 @@ class SchemaChild:
 
 
 def _failure(status: int) -> Exception:
+    """Return the error for a child that has ended. Imports and tasks leave a document out only for LimitExceeded."""
     if status == -signal.SIGALRM:
         return LimitExceeded(f"schema validation took longer than SCHEMA_TIME_MS_MAX ({limits.SCHEMA_TIME_MS_MAX})")
     if status == -signal.SIGSEGV:
         return LimitExceeded("the schema nests its references too deeply for this document. Simplify the schema.")
-    return OperationFailed(f"the process for schema validation ended with status {status}")
+    if status in (-signal.SIGABRT, _OUT_OF_MEMORY_STATUS):  # the library aborts when it gets no memory
+        return LimitExceeded(
+            f"schema validation needed more than SCHEMA_MEMORY_BYTES_MAX ({limits.SCHEMA_MEMORY_BYTES_MAX})"
+        )
+    return Unavailable(f"the process for schema validation ended with status {status}")
 
 
 def _write(pipe: IO[bytes], frame: bytes) -> None:
@@ -142,6 +148,8 @@ def _main() -> None:
     import resource
 
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))  # a core file would hold documents
+    with contextlib.suppress(ValueError):  # the parent has a lower limit
+        resource.setrlimit(resource.RLIMIT_DATA, (limits.SCHEMA_MEMORY_BYTES_MAX, limits.SCHEMA_MEMORY_BYTES_MAX))
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C in a terminal is for the parent
     signal.signal(signal.SIGALRM, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGALRM])
@@ -151,4 +159,7 @@ def _main() -> None:
 
 
 if __name__ == "__main__":
-    _main()
+    try:
+        _main()
+    except MemoryError:
+        sys.exit(_OUT_OF_MEMORY_STATUS)

@@ -1,10 +1,11 @@
-"""Compiles a JSON Schema, and says where a document violates it. This is the only user of jsonschema-rs."""
+"""Compiles a JSON Schema, and says where a document violates it."""
 
 from __future__ import annotations
 
+import contextlib
 import graphlib
 from collections.abc import Iterator, Sequence
-from functools import lru_cache
+from functools import cached_property, lru_cache, partial
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -12,6 +13,7 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import InvalidArgument
+from pynori.schemas.descent import Descent, pointer
 
 METADATA = "@metadata"
 _SCHEMAS_CACHED = 256
@@ -24,6 +26,8 @@ _NESTED_KEYWORDS_MAX = 8_000
 _REFERENCES = ("$ref", "$dynamicRef", "$recursiveRef")
 _NESTING_KEYWORDS = (*_REFERENCES, "allOf", "anyOf", "oneOf", "not", "if", "dependentSchemas", "dependencies")
 _DEFINITIONS = ("$defs", "definitions")
+# A schema may be valid as a whole although its parts cannot be taken out, as when it mixes drafts.
+_DESCENT_FAILURES = (InvalidArgument, ValueError, LookupError, TypeError, AttributeError, msgspec.DecodeError)
 
 
 class Violation(NamedTuple):
@@ -52,10 +56,14 @@ class Schema:
         self.text = text
         # Whether a document may cost it unbounded time or stack, so that only a child process may apply it.
         self.needs_isolation = _nesting_depth(definition) > _NESTED_KEYWORDS_MAX
+        # Whether the library would build errors for many ways to the same value. See descent.py.
+        self._needs_descent = any(name in (*_REFERENCES, "anyOf", "oneOf") for name, _ in _members(definition))
+        self._pattern_options: Any = jsonschema_rs.RegexOptions()
         try:
-            self._validator = _compile(text, jsonschema_rs.RegexOptions())
+            self._validator = _compile(text, self._pattern_options)
         except InvalidArgument:  # that engine takes linear time, and has no lookaround and no backreferences
-            self._validator = _compile(text, jsonschema_rs.FancyRegexOptions(backtrack_limit=_BACKTRACK_STEPS_MAX))
+            self._pattern_options = jsonschema_rs.FancyRegexOptions(backtrack_limit=_BACKTRACK_STEPS_MAX)
+            self._validator = _compile(text, self._pattern_options)
             self.needs_isolation = True
 
     def violations(self, json: bytes) -> Sequence[Violation]:
@@ -63,6 +71,8 @@ class Schema:
         try:
             if self._validator.is_valid(json):
                 return ()
+            if self._needs_descent:
+                return self._descend(json)
             if len(json) > _ALL_ERRORS_SIZE_BYTES_MAX:
                 self._validator.validate(json)
             return list(map(_violation_of, islice(self._validator.iter_errors(json), limits.SCHEMA_VIOLATIONS_MAX)))
@@ -70,6 +80,22 @@ class Schema:
             if hasattr(error, "instance_path"):
                 return [_violation_of(error)]
             return [Violation("", "#", f"the document cannot be validated: {_shorten(str(error))}")]
+
+    def _descend(self, json: bytes) -> list[Violation]:
+        """Return the violations of a document that does not fit. If none can be named, blame the whole schema."""
+        count_max = 1 if len(json) > _ALL_ERRORS_SIZE_BYTES_MAX else limits.SCHEMA_VIOLATIONS_MAX
+        violations: list[Violation] = []
+        if self._descent is not None:
+            with contextlib.suppress(*_DESCENT_FAILURES):
+                violations += map(_violation_of, islice(self._descent.findings(json), count_max))
+        return violations or [Violation("", "#", "the value does not fit")]
+
+    @cached_property
+    def _descent(self) -> Descent | None:
+        try:
+            return Descent(self.text, partial(_compile, pattern_options=self._pattern_options))
+        except _DESCENT_FAILURES:
+            return None
 
 
 compile_schema = lru_cache(_SCHEMAS_CACHED)(Schema)
@@ -90,12 +116,12 @@ def _parse(text: str) -> dict[str, Any]:
     return definition
 
 
-def _compile(text: str, pattern_options: Any) -> Any:
+def _compile(text: str, pattern_options: Any, **options: Any) -> Any:
     import jsonschema_rs
 
     try:
         return jsonschema_rs.JsonTextValidator(
-            text, offline=True, validate_formats=False, mask="the value", pattern_options=pattern_options
+            text, offline=True, validate_formats=False, mask="the value", pattern_options=pattern_options, **options
         )
     except (ValueError, jsonschema_rs.ReferencingError) as error:
         reason = _shorten(getattr(error, "message", str(error)))
@@ -113,7 +139,7 @@ def _violation_of(error: Any) -> Violation:
 
 
 def _pointer(steps: Sequence[str | int]) -> str:
-    return _shorten("/".join(["#", *(str(step).replace("~", "~0").replace("/", "~1") for step in steps)]))
+    return _shorten(pointer(tuple(steps)))
 
 
 def _shorten(text: str) -> str:
@@ -133,10 +159,10 @@ def _may_recurse(definition: dict[str, Any]) -> bool:
         if isinstance(named := definition.get(keyword), dict):
             parts |= {f"#/{keyword}/{name}": value for name, value in named.items()}
     targets: dict[str, set[str]] = {}
-    for pointer, part in parts.items():
+    for place, part in parts.items():
         members = [(name, value) for name, value in _members(part) if isinstance(value, str)]
-        targets[pointer] = {value for name, value in members if name in _REFERENCES}
-        if not targets[pointer] <= parts.keys() or any(name == "$id" for name, _ in members):
+        targets[place] = {value for name, value in members if name in _REFERENCES}
+        if not targets[place] <= parts.keys() or any(name == "$id" for name, _ in members):
             return True
     try:
         graphlib.TopologicalSorter(targets).prepare()

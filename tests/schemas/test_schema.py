@@ -1,12 +1,13 @@
 """What a schema means, which schemas are refused, and the bounds of the child process."""
 
 import json
+import sys
 from contextlib import closing
 
 import pytest
 
 from pynori import limits
-from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.errors import InvalidArgument, LimitExceeded, Unavailable
 from pynori.schemas.child import SchemaChild
 from pynori.schemas.schema import Schema
 
@@ -82,3 +83,47 @@ def test_the_child_outlasts_schemas_that_need_too_much_time_or_stack(monkeypatch
         with pytest.raises(LimitExceeded, match="SCHEMA_TIME_MS_MAX"):
             child.validate('{"pattern": "(?=a*b)c"}', [b'"%b"' % (b"a" * 200_000)])
         assert child.validate('{"type": "object"}', [b"{}"]) == [[]]
+
+
+@pytest.mark.parametrize(
+    ("keyword", "path", "rule"), [("anyOf", "e", "anyOf"), ("oneOf", "e", "oneOf"), ("allOf", "e.l.l", "allOf/0/type")]
+)
+def test_branches_that_all_recurse_do_not_take_exponential_time(keyword: str, path: str, rule: str) -> None:
+    node = {"$ref": "#/$defs/e"}
+    branches = [{"type": "object", "properties": {"l": node, "op": {"const": op}}} for op in "+-*/"]
+    schema = json.dumps({"$defs": {"e": {keyword: branches}}, "properties": {"e": node}})
+    documents = [b'{"e":%b0%b}' % (b'{"l":' * depth, b"}" * depth) for depth in (2, 120)]
+    with closing(SchemaChild()) as child:  # so that a failure cannot take the machine's memory
+        shallow, deep = child.validate(schema, documents)
+    assert shallow[0][:2] == (path, f"#/$defs/e/{rule}")
+    assert deep[0].rule == shallow[0].rule
+
+
+@pytest.mark.parametrize(
+    ("rule", "value"),
+    [
+        ({"properties": {"a/b": {"multipleOf": 0.01}}, "required": ["c"]}, {"a/b": 0.001}),
+        ({"patternProperties": {"^x": {"type": "string"}}, "additionalProperties": False}, {"x": 1, "y": 2}),
+        ({"properties": {"a": {}}, "additionalProperties": {"minimum": 2}}, {"a": 1, "b": 1}),
+        ({"prefixItems": [{"type": "string"}], "items": {"maximum": 1}}, [1, 1, 2]),
+        ({"if": {"type": "null"}, "else": {"allOf": [{"minLength": 2}, {"enum": ["b"]}]}}, "a"),
+        ({"dependentSchemas": {"a": {"required": ["b"]}}}, {"a": 1}),
+        ({"oneOf": [{"minimum": 1}, {"maximum": 3}], "not": {"const": 2}}, 2),
+        ({"contains": {"const": 1}}, [2]),
+    ],
+)
+def test_the_descent_names_the_same_rules_as_the_library(rule: dict[str, object], value: object) -> None:
+    schema = Schema(json.dumps({"$defs": {"v": rule}, "properties": {"v": {"$ref": "#/$defs/v"}}}))
+    document = json.dumps({"v": value}).encode()
+    named = {violation[:2] for violation in schema.violations(document)}
+    schema._needs_descent = False
+    assert named == {violation[:2] for violation in schema.violations(document)}
+
+
+@pytest.mark.parametrize("program", ["missing", "killed"])
+def test_a_failure_of_the_child_is_not_blamed_on_the_document(monkeypatch, tmp_path, program: str) -> None:
+    (tmp_path / "killed").write_text("#!/bin/sh\nkill -9 $$\n")
+    (tmp_path / "killed").chmod(0o700)
+    monkeypatch.setattr(sys, "executable", str(tmp_path / program))
+    with closing(SchemaChild()) as child, pytest.raises(Unavailable):
+        child.validate("{}", [b"{}"])
