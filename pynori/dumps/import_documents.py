@@ -129,5 +129,15 @@ class DocumentImport:
             put(batch)
 
         # An id that has moved to another collection comes before the tombstone that it has left in the old one.
-        what, may_delete = f"document '{id}'", "Tombstones" in self._options.types
-        return Write(KIND, what, put, (lambda: [Write(KIND, what, replace)]) if may_delete else None)
+        write = Write(KIND, f"document '{id}'", put, on_left_out=partial(self._note_refusal, metadata))
+        if "Tombstones" not in self._options.types:
+            return write
+        return write._replace(instead=lambda: [write._replace(add=replace)])
+
+    def _note_refusal(self, metadata: Metadata) -> None:
+        """Remember the id if a later section could write to it. Counters and time series need a stored document."""
+        if not metadata.id or len(metadata.id.encode()) > limits.ID_SIZE_BYTES_MAX:
+            return
+        with closing(self._writes.database.snapshot()) as snapshot:
+            if metadata.has_flag("HasRevisions") or snapshot.newest(metadata.id) is not None:
+                self._writes.refused.add(lower(metadata.id))

@@ -28,9 +28,10 @@ class ExtensionImport:
         self._has_segments = False
 
     def _takes(self, kind: str, id: str, count: int, size_bytes: int, is_deletion: bool = False) -> bool:
-        """Raises: InvalidArgument when its document is missing for no reason of the options; DocumentConflict."""
+        """Raises: InvalidArgument when its document is refused or unexpectedly missing; DocumentConflict."""
         options, result = self._writes.options, self._writes.result
         result.count(kind, count, size_bytes)
+        self._writes.require_accepted(id)
         owner = self._writes.database.head(id)
         is_filtered = options.looks_at_documents or options.collections or not options.include_archived
         if owner is None and not is_deletion and not is_filtered:

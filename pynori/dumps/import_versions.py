@@ -69,6 +69,7 @@ class VersionImport:
         metadata = metadata_of(json)
         if not self._takes("RevisionDocuments", json, metadata.collection_name):
             return
+        self._writes.require_accepted(metadata.id)
         attachments = self._contents.attachments("RevisionDocuments", metadata)
         if metadata.attachments:
             json = with_metadata(json, {"@attachments": attachments or None})
@@ -168,6 +169,7 @@ class VersionImport:
         owner = snapshot.head(id)
         if owner is None or not self._writes.options.has_collection(owner.collection):
             return None
+        self._writes.require_accepted(id)
         if tombstone.type == "Counter":
             return counter_command(id, [(CounterAction.DELETE, rest[0], 0)])
         # A replaced attachment leaves a tombstone too, so delete only one with the tombstone's hash and content type.

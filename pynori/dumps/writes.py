@@ -15,19 +15,24 @@ from pynori.documents.database import Batch, Database
 from pynori.documents.kinds import Flag
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
-from pynori.errors import BadRequest, Conflict, OperationCanceled, OperationFailed, with_our_errors
+from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationCanceled, OperationFailed, with_our_errors
 from pynori.runtime.scheduling.loop_thread import OnLoop
+from pynori.text.filters import lower
 
 REFUSALS = (BadRequest, Conflict, OperationFailed)  # about one item; any other error ends an import
 
 
 class Write(NamedTuple):
-    """kind, what: for the result. instead: what is tried when it is refused, such as its parts."""
+    """kind, what: for the result. instead: what is tried when it is refused, such as its parts.
+
+    on_left_out: called if it is refused and has nothing to try instead.
+    """
 
     kind: str
     what: str
     add: Callable[[Batch], object]
     instead: Callable[[], Sequence[Write]] | None = None
+    on_left_out: Callable[[], None] | None = None
 
 
 class Writes:
@@ -39,6 +44,7 @@ class Writes:
         self.options = options
         self.result = result
         self.spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump was skipped
+        self.refused: set[str] = set()  # lower-case ids of documents of the dump that were left out
         self.batch = Batch()
         self._writes: list[Write] = []
         self._sender = ThreadPoolExecutor(1, "dump-writes")
@@ -56,6 +62,11 @@ class Writes:
             raise
         except REFUSALS as error:
             self.result.leave_out(kind, what, error)
+
+    def require_accepted(self, id: str) -> None:
+        """Raise InvalidArgument if the dump's document was left out, so that its extensions do not reach another."""
+        if self.refused and lower(id) in self.refused:
+            raise InvalidArgument("its document was left out")
 
     def add(self, write: Write) -> None:
         try:
@@ -114,6 +125,8 @@ class Writes:
             self._store(writes[0].instead())
         else:
             self.result.leave_out(writes[0].kind, writes[0].what, error)
+            if writes[0].on_left_out is not None:
+                writes[0].on_left_out()
 
 
 @with_our_errors

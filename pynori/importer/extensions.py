@@ -31,6 +31,28 @@ def extension_kind(text: bytes) -> bytes:
         return b""  # it is rejected like any broken row
 
 
+class _Owner(msgspec.Struct):
+    id: str = msgspec.field(name="@id", default="")
+
+
+class _Version(msgspec.Struct):
+    metadata: _Owner = msgspec.field(name="@metadata", default_factory=_Owner)
+
+
+class _OwnedRow(msgspec.Struct, rename="pascal"):
+    id: str = ""
+    document: _Version | None = None
+
+
+def owner_of(text: bytes) -> str:
+    """Return the id of the document to which such a row belongs, or "" for a content or a broken row."""
+    try:
+        row = msgspec.json.decode(text, type=_OwnedRow)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return ""
+    return row.id or (row.document.metadata.id if row.document else "")
+
+
 class ExtensionRows:
     """Sends such rows to the target."""
 

@@ -17,7 +17,7 @@ import msgspec
 
 from pynori import limits
 from pynori.importer.documents import DocumentMaker, Rejected
-from pynori.importer.extensions import ExtensionRows, extension_kind
+from pynori.importer.extensions import ExtensionRows, extension_kind, owner_of
 from pynori.importer.ledger import fingerprint, scratch_database
 from pynori.importer.reader import Reader
 from pynori.importer.rejected import Rejection, rejection
@@ -90,6 +90,7 @@ class _Run:
         self._scratch = scratch
         self._extensions = extensions
         self._extension_count = 0  # of the stored rows
+        self._refused_ids: set[str] = set()  # in lower case, of the documents whose last row the target has refused
         scratch.execute("create table ids (id)")
         scratch.execute("create table keys (id primary key) without rowid")
 
@@ -145,6 +146,7 @@ class _Run:
             with_id = [document for document in with_id if document.index not in reasons]
         # Rows with an id go first, so that new ids avoid theirs.
         self._send(with_id)
+        self._note_refusals(with_id)
         self._give_ids(without_id, [fingerprint(rows[each.index - first]) for each in without_id])
         self._send(without_id)
         reasons |= self._send_extensions(extensions)
@@ -200,11 +202,25 @@ class _Run:
         else:
             raise BrokenFile(f"the server rejected more than IMPORT_REFUSED_MAX rows, the last one because: {reason}")
 
+    def _note_refusals(self, documents: list[_Document]) -> None:
+        """Update `_refused_ids`, also for rows that an earlier run has sent."""
+        for document in documents:
+            if document.index in self._state.refused:
+                self._refused_ids.add(lower(document.id))
+            elif self._refused_ids:
+                self._refused_ids.discard(lower(document.id))
+
     def _send_extensions(self, rows: list[tuple[int, bytes, bytes]]) -> dict[int, str]:
         options = self._reader.options
         if options.new_ids or options.id_field is not None:
             return {index: "it refers to a document by id, but this import assigns new ids" for index, *_ in rows}
-        refused = self._extensions.send(rows)
+        # The extensions of a rejected document must not reach a stored document of the same id.
+        refused = {
+            index: "its document was rejected"
+            for index, _, text in rows
+            if self._refused_ids and lower(owner_of(text)) in self._refused_ids
+        }
+        refused |= self._extensions.send([row for row in rows if row[0] not in refused])
         self._extension_count += len(rows) - len(refused)
         return refused
 
