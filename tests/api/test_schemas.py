@@ -230,3 +230,47 @@ def test_dumps_copies_and_backups_carry_the_schema_and_older_documents(place: st
             assert ids_at(address) == {"users/old"}
             with pynori.open(address) as db, pytest.raises(SchemaViolation):
                 db.collection("Users").put({})
+
+
+@pytest.mark.parametrize(
+    ("pattern", "text"),
+    [
+        (r"^\d+$", "\u0663"),
+        (r"^\s$", "\x1c"),
+        (r"^\S$", "\ufeff"),
+        (r"^\w\b", "é"),
+        ("^a+$", "a\n"),
+        ("^.[.$]$", "\r$"),
+    ],
+)
+def test_a_derived_pattern_takes_what_python_matches(memory, pattern: str, text: str) -> None:
+    kind = msgspec.defstruct("Word", [("text", Annotated[str, msgspec.Meta(pattern=pattern)])])
+    words = memory.collection(kind)
+    words.set_schema()
+    assert words[words.put(kind(text))].text == text
+    if "\\" not in pattern:
+        with pytest.raises(SchemaViolation):
+            memory.collection(words.name).put({"text": "b"})
+
+
+@pytest.mark.parametrize(("place", "name"), [("folder", "a.ravendbdump"), ("server", "a.jsonl")], indirect=["place"])
+def test_an_import_leaves_out_the_extensions_of_a_refused_document(place: str, name: str, tmp_path: Path) -> None:
+    with pynori.open(tmp_path / "other") as db:
+        users = db.collection("Users")
+        users.keep_revisions()
+        for id, user in (("users/old", {}), ("users/sound", {"name": "Bo"})):
+            users.put(user, id=id)
+            users.counters(id).increment("likes", 5)
+            users.attachments(id).put("photo", b"theirs")
+    run("export", *target_options(str(tmp_path / "other")), "--output", tmp_path / name)
+    with pynori.open(place) as db:
+        db.collection("Users").counters("users/old").increment("likes", 100)
+        db.collection("Users").attachments("users/old").put("photo", b"ours")
+    run("import", tmp_path / name, *target_options(place), code=exit_codes.PARTLY_DONE)
+    with pynori.open(place) as db:
+        users = db.collection("Users")
+        for id, likes, photo in (("users/old", 100, b"ours"), ("users/sound", 5, b"theirs")):
+            assert users.counters(id).all() == {"likes": likes}
+            with users.attachments(id).open("photo") as file:
+                assert file.read() == photo
+            assert bool(list(users.revisions(id))) == (id == "users/sound")

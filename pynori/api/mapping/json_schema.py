@@ -12,6 +12,7 @@ import re
 from collections.abc import Iterable, Iterator
 from datetime import date, time, timedelta
 from decimal import Decimal
+from itertools import pairwise
 from pathlib import PurePath
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
@@ -34,7 +35,10 @@ _TYPES: list[tuple[type | tuple[type, ...], str]] = [
 ]
 _BOUNDS = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
 # Python and JSON Schema give these different meanings, so a pattern with one is left out.
-_PYTHON_PATTERN = re.compile(r"\\[wWbBAZzNU]|\(\?(?!:)")
+_PYTHON_PATTERN = re.compile(r"\\[dDsSwWbBAZzNUa0<>]|\(\?(?!:)|\{,|\[\^?]|\[:|&&|--|~~")
+_PATTERN_TOKEN = re.compile(r"\\.|\[(?:\\.|[^]\\])*]|.", re.DOTALL)  # an escape, a class or a character
+# Python's `$` also matches before a final line break, and its `.` excludes no other line terminator.
+_PYTHON_TOKENS = {"$": r"\n?$", ".": r"[^\n]"}
 
 
 def derive_schema(kind: Any, id_attribute: str | None) -> JsonSchema:
@@ -187,6 +191,17 @@ def _constraints(kind: Any, schema: JsonSchema, notes: list[Any]) -> JsonSchema:
     for attribute, keyword in keywords.items():
         for value in (getattr(note, attribute, None) for note in notes):
             is_number = isinstance(value, int | float | Decimal) and abs(value) != float("inf")
-            if is_number or (keyword == "pattern" and isinstance(value, str) and not _PYTHON_PATTERN.search(value)):
+            if is_number:
                 constraints[keyword] = value
+            elif keyword == "pattern" and isinstance(value, str) and (pattern := _translate_pattern(value)):
+                constraints[keyword] = pattern
     return constraints
+
+
+def _translate_pattern(pattern: str) -> str:
+    """Return a pattern of JSON Schema that matches all that Python's pattern does, or "" if none is known."""
+    tokens = _PATTERN_TOKEN.findall(pattern)
+    is_end_followed = any(token == "$" and after not in ("|", ")") for token, after in pairwise(tokens))
+    if _PYTHON_PATTERN.search(pattern) or is_end_followed:
+        return ""
+    return "".join(_PYTHON_TOKENS.get(token, token) for token in tokens)
