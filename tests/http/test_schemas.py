@@ -8,10 +8,12 @@ from typing import Any
 
 import pytest
 
+from pynori.cluster.model.records import has_schemas
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import Nodes
 from pynori.errors import OperationFailed
 from pynori.schemas.schema import Schema
+from tests.backup.served import back_up, restore
 from tests.http.test_revisions import DB, Shop
 from tests.waiting import until
 
@@ -277,5 +279,19 @@ def test_schemas_and_nodes_of_an_earlier_version_exclude_each_other(in_shop, mon
         monkeypatch.setattr(Nodes, "_level_at", earlier_level)
         with pytest.raises(OperationFailed, match="older version"):
             await shop.api.server.nodes.add(dead_url)
+        assert not has_schemas({"SchemaValidation": configuration(Disabled=True)})
+
+    in_shop(steps)
+
+
+def test_a_backup_restored_to_a_server_keeps_schemas_and_documents_that_do_not_fit(in_shop, tmp_path) -> None:
+    async def steps(shop: Shop) -> None:
+        await shop.batch(put(11))
+        await shop.ask("POST", CONFIGURE, configuration())
+        await back_up(shop.api, tmp_path / "backups", DB.rpartition("/")[2])
+        await restore(shop.api, tmp_path / "backups", "restored")
+        assert (await shop.api.json("GET", "/databases/restored/docs?id=users/1"))["Results"][0]["n"] == 11
+        refusal = await shop.api.json("PUT", "/databases/restored/docs?id=users/2", user(11), 400)
+        assert refusal["SchemaPath"] == "#/properties/n/maximum"
 
     in_shop(steps)

@@ -8,6 +8,7 @@ from pynori.cluster.commands.view import View
 from pynori.errors import OperationFailed
 
 LEVEL: Final = 4
+SCHEMAS_LEVEL: Final = 4  # of the nodes that enforce schemas
 KEY: Final = "level"  # in the table `cluster`
 
 

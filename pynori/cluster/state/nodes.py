@@ -100,7 +100,7 @@ class Nodes:
         def check() -> None:
             if state.topology_id != topology_id:
                 raise OperationFailed("this node was removed from its cluster meanwhile. Use one of the members.")
-            needed_level = levels.LEVEL if any(map(has_schemas, state.tables["records"].values())) else 0
+            needed_level = levels.SCHEMAS_LEVEL if any(map(has_schemas, state.tables["records"].values())) else 0
             levels.check_newcomer(max(state.used_level, needed_level), level, url)
 
         check()
