@@ -65,7 +65,7 @@ def update_record(stored: Record, given: Record, etag: int) -> None:
     for name in FIXED:
         old, new = stored.get(name), given.get(name)
         is_table = DEFAULTS.get(name) == {} and isinstance(new, dict)
-        if _differs(old, new) or (is_table and stored[name].keys() != given[name].keys()):
+        if _differs(old, new) or (is_table and _folded(stored[name]).keys() != _folded(given[name]).keys()):
             raise InvalidArgument(
                 f"an update of the record may change only 'Settings' and 'Disabled', got another '{name}'"
             )
@@ -78,7 +78,8 @@ def update_record(stored: Record, given: Record, etag: int) -> None:
 def _differs(old: Any, new: Any) -> bool:
     """Each client drops properties that it does not know, and adds its own; those do not count."""
     if isinstance(old, dict) and isinstance(new, dict):
-        if any(_adds(old.get(name), new.get(name)) for name in ADDABLE):
+        known = _folded(old)
+        if any(_adds(known.get(name.upper()), new.get(name)) for name in ADDABLE):
             return True
         return any(_differs(value, new.get(name)) for name, value in old.items())
     if isinstance(old, list) and isinstance(new, list):
@@ -89,8 +90,14 @@ def _differs(old: Any, new: Any) -> bool:
 def _adds(old: Any, new: Any) -> bool:
     """Return whether `new` is set where `old` is not, or has an object or a table under a name that `old` lacks."""
     if isinstance(old, dict) and isinstance(new, dict):
-        return any(name not in old and isinstance(value, dict) for name, value in new.items())
+        known = _folded(old)
+        return any(name not in known and isinstance(value, dict) for name, value in _folded(new).items())
     return bool(new) and not old
+
+
+def _folded(table: dict[str, Any]) -> dict[str, Any]:
+    """Return a table with its keys in upper case. The Node.js client capitalizes all keys, also users' own names."""
+    return {name.upper(): value for name, value in table.items()}
 
 
 _LISTS_OF_NODES = ("Members", "Promotables", "Rehabs", "PriorityOrder")  # in the topology of a database
