@@ -16,10 +16,12 @@ from typing import Any
 import msgspec
 
 from pynori import limits
+from pynori.documents.time_rules import archived_rule_in
 from pynori.errors import CompilationError, InvalidArgument
 from pynori.indexes.fields import ALL_FIELDS, FieldOptions, choice
 from pynori.indexes.settings import (
     ANALYZER,
+    ARCHIVED_DEFAULT,
     EMPTY_ENTRIES,
     MISSING_AS_NULL,
     SEARCH_ANALYZER,
@@ -65,6 +67,7 @@ class IndexDefinition:
     analyzers: Mapping[str, str] = field(default_factory=dict)  # the code of registered ones that fields ask for
     archived: str = ARCHIVED_RULES[0]
     compound_fields: tuple[tuple[str, ...], ...] = ()  # a hint for RavenDB, which is kept but changes no entry
+    states_archived: bool = False  # `archived` was given, so no default replaces it
 
     @classmethod
     def from_json(cls, given: Mapping[str, Any], name: str | None = None) -> IndexDefinition:
@@ -93,6 +96,7 @@ class IndexDefinition:
                 _texts(given, "Analyzers"),
                 choice(given.get(ARCHIVED), ARCHIVED_RULES, ARCHIVED_RULES[0], ARCHIVED),
                 _compound_fields(given.get("CompoundFields")),
+                given.get(ARCHIVED) is not None,
             ).checked()
         except ValueError as error:
             raise InvalidArgument(f"Index '{index_name}': {error}") from None
@@ -139,7 +143,7 @@ class IndexDefinition:
             "ReduceOutputIndex": self.reduce_output_index,
             "DeploymentMode": self.deployment_mode,
             # Left out by default, so that definitions which were stored without it stay the same.
-            **({} if self.archived == ARCHIVED_RULES[0] else {ARCHIVED: self.archived}),
+            **({ARCHIVED: self.archived} if self.states_archived or self.archived != ARCHIVED_RULES[0] else {}),
             **({"CompoundFields": [list(names) for names in self.compound_fields]} if self.compound_fields else {}),
             "Type": self.type,
             "IndexType": self.type,
@@ -185,6 +189,15 @@ class IndexDefinition:
         asked += [name for name in map(self._setting, (ANALYZER, SEARCH_ANALYZER)) if name]
         used = {name: code for name, code in registered.items() if any(is_called(name, wanted) for wanted in asked)}
         return self if used == self.analyzers else replace(self, analyzers=used)
+
+    def default_archived(self, settings: Mapping[str, str | None]) -> str:
+        """Return the rule for archived documents that a database with these settings gives it if it states none."""
+        own_rule = archived_rule_in(self.configuration, ARCHIVED_DEFAULT)
+        return own_rule or archived_rule_in(settings, ARCHIVED_DEFAULT) or ARCHIVED_RULES[0]
+
+    def with_default_archived(self, settings: Mapping[str, str | None]) -> IndexDefinition:
+        """Return this definition as a database with these settings deploys it."""
+        return self if self.states_archived else replace(self, archived=self.default_archived(settings))
 
     @property
     def missing_is_null(self) -> bool:

@@ -8,7 +8,7 @@ from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.auto_feeder import AutoMapFeeder
 from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder
-from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.definition import ARCHIVED, ARCHIVED_RULES, IndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.indexes.extension_feeder import for_source
 from pynori.indexes.feeding import Feeder
@@ -71,6 +71,8 @@ def check_new(definition: IndexDefinition) -> None:
 def content_of(definition: IndexDefinition | AutoIndexDefinition) -> dict[str, Any]:
     """The definition without the parts that change in place. Definitions that share an environment have it equal."""
     content = {name: value for name, value in definition.to_json().items() if name not in IN_PLACE}
+    if content.get(ARCHIVED) == ARCHIVED_RULES[0]:  # the entries are the same whether or not this rule is stated
+        del content[ARCHIVED]
     if isinstance(definition, IndexDefinition) and definition.analyzers:
         content["Analyzers"] = dict(definition.analyzers)
     return content

@@ -230,6 +230,10 @@ class Indexes:
         """A definition as `put` understands it. Raises: InvalidArgument, CompilationError, IndexNotCreated."""
         return self._record.read(given)
 
+    def shown(self, index: Index) -> dict[str, Any]:
+        """Return the definition of an index in a form that `put` takes back without a change."""
+        return index.to_json() | self._record.rule_to_state(index.definition)
+
     def has_changed(self, given: Mapping[str, Any]) -> bool:
         """Whether it would change anything to put this definition."""
         definition = self._record.read(given)

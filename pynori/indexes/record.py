@@ -6,10 +6,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any, Protocol
 
-from pynori.documents.time_rules import archived_rule_in
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.definition import ARCHIVED, IndexDefinition
-from pynori.indexes.settings import ARCHIVED_DEFAULT, WorkSettings, check_names, work_settings
+from pynori.indexes.settings import WorkSettings, check_names, work_settings
 from pynori.indexes.tables import Definition, definitions_of
 from pynori.runtime.clock import Clock, wire_time
 
@@ -46,23 +45,30 @@ class IndexRecord:
         """
         definition = IndexDefinition.from_json(given).with_analyzers(self.analyzers())
         check_names(definition.name, definition.configuration)
-        if definition.compound_fields and self._is_locked_without(definition, "CompoundFields"):
+        locked = self._locked(definition.name)
+        if locked is not None and "CompoundFields" not in locked:
             definition = replace(definition, compound_fields=())
-        if given.get(ARCHIVED) is None:
-            own_rule = archived_rule_in(definition.configuration, ARCHIVED_DEFAULT)
-            rule = own_rule or archived_rule_in(self._definitions.settings(self._database), ARCHIVED_DEFAULT)
-            if rule and not self._is_locked_without(definition, ARCHIVED):
-                definition = replace(definition, archived=rule)
+        if locked is None or ARCHIVED in locked:
+            definition = definition.with_default_archived(self._definitions.settings(self._database))
+        if locked is not None:
+            definition = replace(definition, states_archived=ARCHIVED in locked)
         return definition
 
-    def _is_locked_without(self, definition: IndexDefinition, field: str) -> bool:
-        """Return whether the stored index is locked and lacks a field that earlier releases did not fill in.
+    def _locked(self, name: str) -> Mapping[str, Any] | None:
+        """Return the stored definition if it is locked. It may lack fields that earlier releases did not fill in.
 
         Applications deploy the definition of a locked index again, and any difference would be an error.
         """
         static, _ = self._definitions.index_tables(self._database)
-        stored = {name.lower(): entry for name, entry in static.items()}.get(definition.name.lower(), {})
-        return stored.get("LockMode") == "LockedError" and field not in stored
+        stored = {key.lower(): entry for key, entry in static.items()}.get(name.lower(), {})
+        return stored if stored.get("LockMode") == "LockedError" else None
+
+    def rule_to_state(self, definition: Definition) -> dict[str, str]:
+        """Return the rule for archived documents if deploying the definition without it would give another one."""
+        settings = self._definitions.settings(self._database)
+        if isinstance(definition, IndexDefinition) and definition.archived != definition.default_archived(settings):
+            return {ARCHIVED: definition.archived}
+        return {}
 
     def analyzers(self) -> Mapping[str, str]:
         """The code of the registered analyzers by name."""

@@ -26,7 +26,11 @@ def checked_tables(record: Mapping[str, Any]) -> dict[str, Any]:
     given = record.get("Indexes") or {}
     if not isinstance(given, Mapping) or not all(isinstance(each, Mapping) for each in given.values()):
         raise InvalidArgument("'Indexes' of a database record must be an object of definitions")
-    indexes = {str(name): IndexDefinition.from_json({**each, "Name": name}).to_json() for name, each in given.items()}
+    settings = record.get("Settings") or {}
+    indexes = {
+        str(name): IndexDefinition.from_json({**each, "Name": name}).with_default_archived(settings).to_json()
+        for name, each in given.items()
+    }
     return {"Indexes": indexes, "AutoIndexes": {}, "IndexesHistory": {}}
 
 

@@ -55,16 +55,50 @@ def test_database_gives_the_rule_for_archived_documents_where_a_definition_has_n
             await api.json("PUT", SETTINGS, settings, 204)
             for name, fields, rule in (
                 ("Plain", {ARCHIVED: None}, "IncludeArchived"),
-                ("Stated", {ARCHIVED: "ExcludeArchived"}, None),
+                ("Stated", {ARCHIVED: "ExcludeArchived"}, "ExcludeArchived"),
                 ("Configured", {"Configuration": {f"Indexing.Static.{ARCHIVED}": "ArchivedOnly"}}, "ArchivedOnly"),
             ):
                 index = {"Name": name, "Maps": ["from u in docs.Users select new { u.Name }"], **fields}
                 await api.json("PUT", DATABASE + "/admin/indexes", {"Indexes": [index]}, 201)
                 assert (await api.json("GET", RECORD))["Indexes"][name].get(ARCHIVED) == rule
-            for name, stated, rule in (("plain", None, "ArchivedOnly"), ("own", "IncludeArchived", "IncludeArchived")):
+            for name, stated, rule in (("plain", None, "ArchivedOnly"), ("own", "ExcludeArchived", "ExcludeArchived")):
                 options = {"Name": name, "Query": "from Users", ARCHIVED: stated}
                 await api.json("PUT", DATABASE + "/subscriptions", options, 201)
                 assert (await api.json("GET", f"{DATABASE}/subscriptions/state?name={name}"))[ARCHIVED] == rule
+
+    run(main())
+
+
+def test_index_keeps_its_rule_and_its_entries_when_it_is_read_and_deployed_again(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            maps = {"Maps": ["from u in docs.Users select new { u.Name }"]}
+            earlier = [{"Name": "Open", **maps}, {"Name": "Locked", "LockMode": "LockedError", **maps}]
+            await api.json("PUT", DATABASE + "/admin/indexes", {"Indexes": earlier}, 201)
+            indexes = api.server.databases.look_up("db")[0].indexes
+            built = indexes.all()
+            await api.json("PUT", SETTINGS, {f"Indexing.Static.{ARCHIVED}": "IncludeArchived"}, 204)
+            for _ in range(2):
+                shown = (await api.json("GET", DATABASE + "/indexes"))["Results"]
+                assert [each[ARCHIVED] for each in shown] == ["ExcludeArchived"] * 2
+                await api.json("PUT", DATABASE + "/admin/indexes", {"Indexes": shown}, 201)
+                assert indexes.all() == built
+
+    run(main())
+
+
+def test_indexes_in_the_record_of_a_new_database_get_its_rule(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            maps = {"Maps": ["from u in docs.Users select new { u.Name }"]}
+            record = {
+                "DatabaseName": "new",
+                "Settings": {f"Indexing.Static.{ARCHIVED}": "IncludeArchived"},
+                "Indexes": {"Plain": maps, "Stated": maps | {ARCHIVED: "ExcludeArchived"}},
+            }
+            await api.json("PUT", "/admin/databases", record, 201)
+            stored = (await api.json("GET", "/admin/databases?name=new"))["Indexes"]
+            assert (stored["Plain"][ARCHIVED], stored["Stated"][ARCHIVED]) == ("IncludeArchived", "ExcludeArchived")
 
     run(main())
 
@@ -102,5 +136,34 @@ def test_update_of_a_record_does_not_drop_what_it_adds(run, open_api) -> None:
                 refusal = await api.json("PUT", "/admin/databases", record | {field: value}, 400, etag=record["Etag"])
                 assert f"another '{field}'" in refusal["Message"]
             await api.json("PUT", "/admin/databases", record | {"GenAis": []}, 201, etag=record["Etag"])
+
+    run(main())
+
+
+def capitalized(value: Any) -> Any:
+    """Return a value as the Node.js client sends it back: each key begins with a capital."""
+    if isinstance(value, dict):
+        return {key[:1].upper() + key[1:]: capitalized(each) for key, each in value.items()}
+    return list(map(capitalized, value)) if isinstance(value, list) else value
+
+
+def test_update_of_a_record_accepts_names_in_another_case(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            names = ("users", "API", "default", "collections")
+            given = {
+                "DatabaseName": "new",
+                "Revisions": {"Collections": {name: {"Disabled": False} for name in names}},
+                "ConflictSolverConfig": {"ResolveByCollection": {name: {"Script": "return null"} for name in names}},
+                "TimeSeries": {"Collections": {"users": {"Policies": []}}, "NamedValues": {"users": {"pulse": ["a"]}}},
+                "SchemaValidation": {"ValidatorsPerCollection": {"users": {"Schema": "{}"}}},
+                "Indexes": {"byName": {"Maps": ["from u in docs.Users select new { u.Name }"]}},
+            }
+            await api.json("PUT", "/admin/databases", given, 201)
+            record = await api.json("GET", "/admin/databases?name=new")
+            changed = capitalized(record) | {"Settings": {"a": "b"}}
+            await api.json("PUT", "/admin/databases", changed, 201, etag=record["Etag"])
+            stored = await api.json("GET", "/admin/databases?name=new")
+            assert (stored["Settings"], stored["Revisions"]) == ({"a": "b"}, record["Revisions"])
 
     run(main())

@@ -54,12 +54,12 @@ def get(request: Request) -> Response:
     name = request.text("name")
     if name:
         found = indexes.get(name)
-        return Response(404) if found is None else json_response({"Results": [found.to_json()]})
+        return Response(404) if found is None else json_response({"Results": [indexes.shown(found)]})
     start = request.number("start", 0)
     page = indexes.all()[start:][: request.number("pagesize", 2**31 - 1)]
     if request.flag("namesonly"):
         return json_response({"Results": [each.name for each in page]})
-    return json_response({"Results": [each.to_json() for each in page]})
+    return json_response({"Results": [indexes.shown(each) for each in page]})
 
 
 async def delete(request: Request) -> Response:
