@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from pynori import limits
+from pynori.documents.wire import LITERAL_IDS_FIELD
 from pynori.runtime.net.address import Address, with_scheme
 from pynori.runtime.net.http_connection import Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
@@ -91,8 +92,9 @@ class HttpClient:
         if connection is None or not connection.is_reusable:
             self.close()
             connection = self._connection = Connection(self._dial(), self._address, self.tls)
+        fields = {} if body is None else {"Content-Type": content_type, LITERAL_IDS_FIELD: "true"}
         try:
-            status, _ = connection.ask(method, path, body, {} if body is None else {"Content-Type": content_type})
+            status, _ = connection.ask(method, path, body, fields)
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError) as error:
             if connection is earlier and method in ("GET", "PUT") and not isinstance(body, Iterator):
                 return self._send(method, path, body, content_type)  # the server had closed the idle connection

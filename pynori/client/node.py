@@ -15,7 +15,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api.cancellation import on_cancel
-from pynori.documents.wire import Counts
+from pynori.documents.wire import LITERAL_IDS_FIELD, Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
 from pynori.runtime.idle_pool import IdlePool
 from pynori.runtime.net.address import Address
@@ -104,6 +104,8 @@ class Node:
 
     def send(self, call: Call, timeout_ms: int, fields: Mapping[str, str] | None = None) -> Reply:
         """Send one request to this node and return its response. Raise NoAnswer if none comes."""
+        if call.body is not None:
+            fields = {**(fields or {}), LITERAL_IDS_FIELD: "true"}
         connection = self._connection(timeout_ms)
         try:
             connection.socket.settimeout((timeout_ms + call.more_ms) / 1_000)

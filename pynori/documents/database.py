@@ -118,7 +118,7 @@ class Database:
         self.options = options
         self.node_tag = options.node_tag
         self.id_tag = options.node_tag  # the end of the ids that it generates or gives HiLo ranges for
-        # Precedes the numbers of identities, and asks for a number at the end of an id, as "/" always does.
+        # Precedes the numbers of identities, and may ask for a number at the end of an id, as "/" always does.
         self.id_separator = options.identity_parts_separator
         self.id = format_database_id(store.database_id)
         self._directory = directory
@@ -615,10 +615,10 @@ class Database:
         """A new, empty batch."""
         return Batch()
 
-    def client_batch(self) -> Batch:
-        """Return a batch for the puts of clients, which completes the ids that end in `id_separator`."""
+    def client_batch(self, separator: str) -> Batch:
+        """Return a batch for the puts of a client, which also completes the ids that end in `separator`."""
         batch = Batch()
-        batch.separator = self.id_separator
+        batch.separator = separator
         return batch
 
     @with_our_errors
@@ -690,9 +690,11 @@ class Database:
         with self._beyond_size_limit():
             return self.submit(batch)
 
-    def put(self, id: str, body: bytes, expected_change_vector: str | None = None) -> asyncio.Future[CommandResult]:
+    def put(
+        self, id: str, body: bytes, expected_change_vector: str | None = None, separator: str = "/"
+    ) -> asyncio.Future[CommandResult]:
         """Store a document. expected_change_vector: None, do not care; "", must not exist."""
-        batch = self.client_batch()
+        batch = self.client_batch(separator)
         self.owner.check()
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
@@ -738,9 +740,9 @@ class Database:
 
         return Preparer(self, self._scripts, self._clock, self.value_of)
 
-    def prepare(self, commands: Sequence[Command]) -> asyncio.Future[Results]:
+    def prepare(self, commands: Sequence[Command], separator: str = "/") -> asyncio.Future[Results]:
         """Submit commands that include patches. Each patch sees the changes of the commands before it."""
-        return self.patches.submit(commands)
+        return self.patches.submit(commands, separator=separator)
 
     def execute(self, batch: Batch) -> list[CommandResult]:
         """Write a batch and block until it is durable, without the GIL. Use it in threads, or without an event loop."""

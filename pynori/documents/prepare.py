@@ -92,11 +92,12 @@ class Preparer:
         return self._patcher.long
 
     def submit(
-        self, commands: Sequence[Command], job: Job | None = None, *, repeats: bool = True
+        self, commands: Sequence[Command], job: Job | None = None, *, repeats: bool = True, separator: str = "/"
     ) -> asyncio.Future[Results]:
         """Prepare and write the commands, all or nothing. Gives their results in order.
 
         job: may end the scripts. repeats: if False, a request that loses a race fails with ConcurrencyError at once.
+        separator: like a slash, it asks for a number at the end of an id in a put, also in that of a script.
         """
         if self._closed:
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
@@ -104,9 +105,8 @@ class Preparer:
             raise Overloaded(
                 f"more patches are waiting than PREPARE_REQUESTS_WAITING_MAX ({PREPARE_REQUESTS_WAITING_MAX})"
             )
-        request = PatchRequest(
-            commands, self._loop.create_future(), job=job, tries_left=PREPARE_TRIES_MAX if repeats else 0
-        )
+        tries = PREPARE_TRIES_MAX if repeats else 0
+        request = PatchRequest(commands, self._loop.create_future(), job=job, tries_left=tries, separator=separator)
         self._waiting.append(request)
         if self._running is None:
             self._running = self._loop.create_task(self._run(), name=f"patches of {self._database.name}")
@@ -325,7 +325,7 @@ class Preparer:
             elif isinstance(command, Receipt):
                 request.simple.append(command.after(len(request.simple), request.results, request.written))
             elif isinstance(command, PutCommand):
-                put = PutCommand(command.id, command.body, command.expected_change_vector, self._database.id_separator)
+                put = PutCommand(command.id, command.body, command.expected_change_vector, request.separator)
                 request.results.append(write(request, view, put))
             else:
                 request.results.append(write(request, view, command))

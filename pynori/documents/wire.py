@@ -10,6 +10,8 @@ import msgspec
 
 QUERY_KEY = "requestid"  # the URL parameter of a batch that holds its request id
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
+# A request with this header field and the value "true" means its ids as they are, unless they end in "/" or "|".
+LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"

@@ -36,9 +36,9 @@ class _Options(Element):
 
 
 def run_csv_import(
-    file: IO[bytes], options: bytes, collection: str, writes: Writes, report: Callable[[], None]
+    file: IO[bytes], options: bytes, collection: str, separator: str, writes: Writes, report: Callable[[], None]
 ) -> None:
-    """As `run_import`. options: JSON. collection: of the rows that name none."""
+    """As `run_import`. options: JSON. collection: of the rows that name none. separator: as of a Batch."""
     progress, result = Progress(writes.result, 0, report), writes.result
     try:
         with closing(writes):
@@ -49,7 +49,7 @@ def run_csv_import(
                 progress()
                 result.count("Documents", 1, len(record.text))
                 with writes.item("Documents", what := f"line {record.line}"):
-                    put = partial(_put, *_document(paths, record, collection), writes.database.id_separator)
+                    put = partial(_put, *_document(paths, record, collection), separator)
                     writes.add(Write("Documents", what, put))
             writes.settle()
     except BrokenFile as error:

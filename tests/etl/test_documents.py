@@ -7,7 +7,9 @@ import uuid
 
 import pytest
 
+import pynori
 from pynori import limits
+from pynori.client.bulk_insert import bulk_insert
 from pynori.client.http import HttpClient, RequestFailed
 from tests.etl.conftest import Db
 from tests.waiting import wait_until
@@ -322,3 +324,22 @@ def test_a_delete_behavior_that_would_not_be_called_is_rejected(db, target, sqli
         feed(db, target, "loadToOrders(this); const deleteDocumentsBehavior = () => false")
     with pytest.raises(RequestFailed, match="SQL ETL does not call deleteDocumentsBehavior"):
         db.define_sql(sqlite.url, "loadTot({}); function deleteDocumentsBehavior() { return false }", "t")
+
+
+def test_own_writers_keep_ids_that_end_in_the_targets_separator(server, db):
+    with contextlib.closing(Db(server.url, Client={"IdentityPartsSeparator": "-"})) as target:
+        feed(db, target, "")
+        for number in range(2):
+            db.put("orders/Ab3x-", n=number)
+            db.settle()
+            assert target.documents() == {"orders/Ab3x-": {"n": number}}
+        db.delete("orders/Ab3x-")
+        wait_until(lambda: not target.documents())
+        with pynori.open(target.url) as opened:
+            users = opened.collection("Users")
+            users.insert({"n": 1}, id="users/k-")
+            users.put({"n": 2}, id="users/k-")
+        cluster_wide = [{"Type": "PUT", "Id": "users/w-", "Document": {"n": 3}}]
+        target.call("POST", "/bulk_docs", {"TransactionMode": "ClusterWide", "Commands": cluster_wide})
+        bulk_insert(target.client, target.name, [("users/b-", b'{"n":4}')])
+        assert target.documents() == {"users/k-": {"n": 2}, "users/w-": {"n": 3}, "users/b-": {"n": 4}}

@@ -40,7 +40,7 @@ async def separator_of(api: Any, database: str = "db") -> str:
     return (await api.json("PUT", f"/databases/{database}/docs?id=x|", DOCUMENT, 201))["Id"][1]
 
 
-async def write_in_every_way(api: Any, prefix: str) -> int:
+async def write_in_every_way(api: Any, prefix: str, **fields: str) -> int:
     """Store documents under an id that ends in a separator, and return how many."""
     large = "x" * LOOP_BODY_SIZE_BYTES_MAX
     script = f"put({json.dumps(prefix)}, {json.dumps(DOCUMENT)}); this.n = Math.random();"
@@ -54,12 +54,14 @@ async def write_in_every_way(api: Any, prefix: str) -> int:
         ("POST", "/bulk_docs", {"Commands": [put(prefix), put("other|")]}),
         ("POST", "/bulk_docs", {"Commands": [put(prefix), patch("host", "this.n = Math.random();")]}),
         ("POST", "/bulk_docs", {"Commands": [patch("host", script)]}),
+        ("PATCH", "/docs?id=host", {"Patch": {"Script": script}}),
         ("POST", "/bulk_insert?id=0", [put(prefix)]),
     ]
     await save(api, put("host"))
     for method, path, body in writes * 2:
-        response = await api.call(method, DATABASE + path, body)
-        assert response.status in (200, 201), (path, response)
+        response = await api.call(method, DATABASE + path, body, **fields)
+        is_duplicate = fields and response.status == 409  # the put that expects no document
+        assert response.status in (200, 201) or is_duplicate, (path, response)
     return 2 * len(writes)
 
 
@@ -81,16 +83,29 @@ def test_separator_and_slash_get_a_number_in_every_write(run, open_api, separato
     run(main())
 
 
-def test_imported_rows_do_not_overwrite_each_other(run, open_api) -> None:
+def test_request_with_literal_ids_completes_only_a_slash(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await api.json("PUT", OWN, COLON, 204)
+            await write_in_every_way(api, "y:", pynori_literal_ids="true")
+            assert await ids_from(api, "y:") == ["y:"]
+            count = await write_in_every_way(api, "y/", pynori_literal_ids="true")
+            assert len(await ids_from(api, "y/")) == count
+
+    run(main())
+
+
+def test_rows_keep_their_ids_except_in_the_csv_import_of_ravendb(run, open_api) -> None:
     async def main() -> None:
         async with open_api() as api:
             await api.json("PUT", OWN, COLON, 204)
             table = b"@id,n\r\nrows/y:,1\r\nrows/y:,2\r\n"
             await api.json("POST", DATABASE + "/import?collection=Rows&name=a.csv", table)
+            assert await ids_from(api, "rows/y:") == ["rows/y:"]
             form = b'--b\r\nContent-Disposition: form-data; name="file"; filename="a.csv"\r\n\r\n%b\r\n--b--\r\n'
             path = DATABASE + "/smuggler/import/csv?collection=Rows"
             await api.json("POST", path, form % table, content_type="multipart/form-data; boundary=b")
-            assert len(await ids_from(api, "rows/y:")) == 4
+            assert len(await ids_from(api, "rows/y:")) == 3
 
     run(main())
 

@@ -17,17 +17,23 @@ class Proposal:
 
     transactions_id: under which the database's cluster-wide transactions stand in change vectors.
     restored_guard: gives the index of the guard that a restore has made for an id, or 0.
+    separator: like a slash, it marks an id as incomplete.
     """
 
     def __init__(
-        self, database: Database, transactions_id: str, rand: Rand, restored_guard: Callable[[str], int] = lambda id: 0
+        self,
+        database: Database,
+        transactions_id: str,
+        rand: Rand,
+        restored_guard: Callable[[str], int] = lambda id: 0,
+        separator: str = "/",
     ) -> None:
         self._restored_guard = restored_guard
         self.documents: list[dict[str, Any]] = []
         self.values: list[dict[str, Any]] = []
         self._transactions_id = transactions_id
         self._rand = rand
-        self._separator = database.id_separator
+        self._separator = separator
         # It is never written. It serves to refuse what no instance could or should apply, before the cluster agrees.
         self.trial = database.batch()
 

@@ -34,6 +34,8 @@ from pynori_core.base import let_go
 from pynori_core.encoding import strict_json
 from pynori_core.http import RequestBase
 
+from pynori.documents.database import Database
+from pynori.documents.wire import LITERAL_IDS_FIELD
 from pynori.errors import (
     BadRequest,
     DatabaseDisabled,
@@ -81,6 +83,7 @@ Form = TypeVar("Form")
 Handler = Callable[["Request"], Reply]
 
 REQUEST_ID = "raft-request-id"  # query key: under this id of the client's a change is made once
+LITERAL_IDS = LITERAL_IDS_FIELD.lower().encode()
 ANY_ETAG = "*"
 ETAG_LIST = re.compile(r'(?:W/)?"[^"]*"(?:[ \t]*,[ \t,]*(?:W/)?"[^"]*")+')
 JSON_START = re.compile(rb"[ \t\r\n]*[{\[]")
@@ -293,6 +296,10 @@ class Request(RequestBase):
         if self.audit_line is None and (line := self.begin_audit()):
             line.write(refusal)
         raise refusal
+
+    def id_separator(self, database: Database) -> str:
+        """Return the character that, like a slash, asks for a number at the end of an id in this request."""
+        return "/" if self.fields.get(LITERAL_IDS) == b"true" else database.id_separator
 
     def raft_request_id(self) -> str:
         """The id under which the cluster makes this change once, and repeats its answer; "": the client gave none.

@@ -72,7 +72,7 @@ def post_body(request: Request, database: Database, receipt: Receipt | None) -> 
         check_unique_fields(request, database)
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
         return post_in_turn(request, database, receipt)
-    if (save := read_save(request.body, database.id_separator)) is not None:
+    if (save := read_save(request.body, request.id_separator(database))) is not None:
         if save.has_patches and database.cold_reads.are_likely:
             return post_cold(request, database, save, receipt)
         return post_save(request, database, save, receipt)
@@ -116,7 +116,7 @@ async def post_declined(
     """The writer has declined a patch, or has refused the batch in words that are not about patches."""
     if not isinstance(error, BadRequest | Conflict | OperationFailed):  # after these, surely nothing was written
         raise error
-    return await post_waiting(Waits.of(request), execute(database, parse(request.body).commands, receipt))
+    return await post_waiting(Waits.of(request), execute(request, database, parse(request.body).commands, receipt))
 
 
 def check_unique_fields(request: Request, database: Database) -> None:
@@ -172,10 +172,10 @@ def run(request: Request, database: Database, batch: CommandList, receipt: Recei
     if identified(commands):
         return post_identities(request, database, commands, receipt)
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands)):
-        return post_large(Waits.of(request), database, commands, receipt)
+        return post_large(request, Waits.of(request), database, commands, receipt)
     if any(map(returns_document, commands)):
-        return post_waiting(Waits.of(request), execute(database, commands, receipt))
-    return post_planned(request, lambda: execute(database, commands, receipt))
+        return post_waiting(Waits.of(request), execute(request, database, commands, receipt))
+    return post_planned(request, lambda: execute(request, database, commands, receipt))
 
 
 def check_repeatable(batch: CommandList, receipt: Receipt | None) -> None:
@@ -210,7 +210,7 @@ async def post_long_body(request: Request, database: Database, receipt: Receipt 
     """A batch that is read in a thread."""
     waits = Waits.of(request)
     async with database.parsing:
-        plain = await asyncio.to_thread(plain_batch, request.body, database.id_separator)
+        plain = await asyncio.to_thread(plain_batch, request.body, request.id_separator(database))
     if plain is not None:
         return await post_waiting(waits, submit_plain(database, plain, receipt))
     async with database.parsing:
@@ -221,14 +221,16 @@ async def post_long_body(request: Request, database: Database, receipt: Receipt 
     elif await asyncio.to_thread(identified, batch.commands):
         response = await post_identities(request, database, batch.commands, receipt)
     else:
-        response = await post_large(waits, database, batch.commands, receipt)
+        response = await post_large(request, waits, database, batch.commands, receipt)
     await asyncio.to_thread(let_go, batch.commands)
     return response
 
 
-async def post_large(waits: Waits, database: Database, commands: list[AnyCommand], receipt: Receipt | None) -> Response:
+async def post_large(
+    request: Request, waits: Waits, database: Database, commands: list[AnyCommand], receipt: Receipt | None
+) -> Response:
     """A batch whose commands are made in a thread."""
-    submit = await asyncio.to_thread(plan, database, commands, receipt)
+    submit = await asyncio.to_thread(plan, request, database, commands, receipt)
     return await post_waiting(waits, submit())
 
 
@@ -252,7 +254,7 @@ async def post_identities(
     def plan_with(ids: Sequence[str]) -> Callable[[], Deferred]:
         for put, id in zip(puts, ids, strict=True):
             put.id, put.change_vector = id, put.change_vector or ""
-        return plan(database, commands, receipt)
+        return plan(request, database, commands, receipt)
 
     async def write(ids: Sequence[str]) -> Deferred:
         submit = await gil.run(is_long, lambda: plan_with(ids))
@@ -353,17 +355,20 @@ def index_name(text: str) -> str:
     return text if found is None else found.group(2)
 
 
-def execute(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None = None) -> Deferred:
+def execute(request: Request, database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None) -> Deferred:
     """Write the commands; those with patches, checks or deletions by prefix among them are prepared first."""
-    return plan(database, commands, receipt)()
+    return plan(request, database, commands, receipt)()
 
 
-def plan(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None) -> Callable[[], Deferred]:
+def plan(
+    request: Request, database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None
+) -> Callable[[], Deferred]:
     """The part of `execute` that any thread may run. Returns the rest, which belongs on the event loop."""
+    separator = request.id_separator(database)
     checks = commands[0] if commands and isinstance(commands[0], CheckReads) else None
     writes = commands if checks is None else commands[1:]
     if not any(map(needs_preparing, writes)):
-        batch, checked = database.client_batch(), () if checks is None else checks.steps()
+        batch, checked = database.client_batch(separator), () if checks is None else checks.steps()
         for check in checked:
             batch.check(check.id, check.change_vector)
         for command in writes:
@@ -378,7 +383,7 @@ def plan(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | 
     flat = [step for own in steps for step in own]
     if receipt is not None:
         flat.append(replace(receipt, keeps_documents=any(map(returns_document, commands))))
-    return lambda: Deferred(database.prepare(flat), partial(prepared_answers, commands, steps))
+    return lambda: Deferred(database.prepare(flat, separator), partial(prepared_answers, commands, steps))
 
 
 @with_our_errors

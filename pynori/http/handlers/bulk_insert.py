@@ -120,7 +120,7 @@ class Insert:
         self.pieces_size = 0
         self.ends_series = False  # the last command has ended with SERIES_END
         self.first = True  # no command has been read yet
-        self.batch = database.client_batch()
+        self.batch = database.client_batch(request.id_separator(database))
         # Keys of the ids in `batch` and in what is on its way: kept for those who ask whether a document is there.
         self.keeps_ids = self.skip_unchanged
         self.batch_ids: set[bytes] = set()
@@ -328,7 +328,7 @@ class Insert:
                 raise
             self.under_way.add_done_callback(lambda _: end_turn())
             self.under_way_ids = self.batch_ids
-            self.batch = self.database.client_batch()
+            self.batch = self.database.client_batch(self.request.id_separator(self.database))
             self.batch_ids = set()
 
     async def confirm(self) -> None:

@@ -30,7 +30,9 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
         found.database.check_size()  # what the cluster has agreed on cannot be refused
     transactions_id = server.state.records.shared(found.name)["Topology"]["ClusterTransactionIdBase64"]
     restored_guard = partial(server.state.compare_exchange.restored_guard, found.name)
-    proposal = Proposal(found.database, transactions_id, server.rand, restored_guard)
+    proposal = Proposal(
+        found.database, transactions_id, server.rand, restored_guard, request.id_separator(found.database)
+    )
     if names:
         for place, id in (await resolve_all_repeatably(request, found.database, names, beside)).items():
             commands[place].id = id

@@ -289,7 +289,7 @@ def put(request: Request) -> Reply:
         return with_version(request, put, partial(stored_version, database, ids[0]))
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
         return put_large(request, database, ids[0], expected)
-    return Deferred(database.put(ids[0], request.body, expected), put_answer)
+    return Deferred(database.put(ids[0], request.body, expected, request.id_separator(database)), put_answer)
 
 
 def stored_version(database: Database, id: str) -> str:
@@ -306,14 +306,14 @@ async def store_body(request: Request, database: Database, id: str, expected: st
     """Write the request's document; a large one in a turn of its database."""
     is_large = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
     async with request.server.turns.turn(database.id) if is_large else nullcontext():
-        return await store(database, id, request.body, expected)
+        return await store(database, id, request.body, expected, request.id_separator(database))
 
 
-async def store(database: Database, id: str, body: bytes, expected: str | None) -> CommandResult:
+async def store(database: Database, id: str, body: bytes, expected: str | None, separator: str) -> CommandResult:
     """Write a document. A thread parses a large one."""
     if len(body) <= LOOP_BODY_SIZE_BYTES_MAX:
-        return await database.put(id, body, expected)
-    batch = database.client_batch()
+        return await database.put(id, body, expected, separator)
+    batch = database.client_batch(separator)
     async with database.parsing:
         await asyncio.to_thread(with_our_errors(batch.put), id, body, expected)
     (result,) = await database.submit(batch)

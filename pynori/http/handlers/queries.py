@@ -356,7 +356,8 @@ def patch_by_query(request: Request) -> Answer:
     query = replace(from_body(body, bytes(fields_of(request.body)["Query"])), patches=True)
     database = request.open_database().database
     threads = request.server.query_threads
-    work = by_query.patching(database, parsed(query), query.exact_parameters, threads, request.flag("details"))
+    details, separator = request.flag("details"), request.id_separator(database)
+    work = by_query.patching(database, parsed(query), query.exact_parameters, threads, details, separator)
     return start_by_query(request, query, work, "UpdateByQuery")
 
 

@@ -79,7 +79,8 @@ async def import_csv(request: Request) -> Response:
         from pynori.server.transfer.dumps import run_writes
 
         collection = request.text("collection") or upload.name.partition(".")[0] or request.required("collection")
-        work = partial(run_csv_import, upload.file, upload.options, collection)
+        separator = request.id_separator(request.open_database().database)
+        work = partial(run_csv_import, upload.file, upload.options, collection, separator)
         await run_writes(request.server, request.open_database(), operation, DumpOptions(), result, work)
     return json_response(operation.state()["Result"])
 

@@ -133,7 +133,7 @@ class LocalTarget:
 
     def store(self, documents: Sequence[tuple[str, bytes]]) -> None:
         try:
-            batch = _batch_of(self._database, documents)
+            batch = _batch_of(documents)
             self._on_loop(lambda: self._database.submit(batch))
         except PynoriError as error:
             if error.status not in REFUSING_STATUSES or isinstance(error, OperationCanceled | StorageFailed):
@@ -149,8 +149,8 @@ class LocalTarget:
 
 
 @with_our_errors
-def _batch_of(database: Database, documents: Sequence[tuple[str, bytes]]) -> Batch:
-    batch = database.client_batch()
+def _batch_of(documents: Sequence[tuple[str, bytes]]) -> Batch:
+    batch = Batch()
     for id, body in documents:
         batch.flags = Flag.ARCHIVED * is_archived(body)
         batch.put(id, body)

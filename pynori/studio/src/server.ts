@@ -3,6 +3,9 @@ import { signal } from "@preact/signals";
 import { useLayoutEffect, useState } from "preact/hooks";
 import { type Json, parse, parseStatistics, stringify } from "./json";
 
+/** Keeps the server from completing an id that happens to end in the database's IdentityPartsSeparator. */
+const LITERAL_IDS = { "Pynori-Literal-Ids": "true" };
+
 /** A request to the server. Its path is relative to the server's root. */
 export interface Call {
   path: string;
@@ -142,7 +145,7 @@ export async function askOnce<Value>(call: Call, abort?: AbortSignal): Promise<A
     const response = await fetch(urlOf(call.path), {
       method: methodOf(call),
       body: bodyOf(call),
-      headers: call.headers,
+      headers: { ...LITERAL_IDS, ...call.headers },
       signal: abort,
       cache: "no-store",
     });
