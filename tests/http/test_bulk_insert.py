@@ -228,6 +228,21 @@ def test_an_insert_that_fails_and_then_loses_its_client_ends_after_its_last_comm
     run(main())
 
 
+def test_a_separator_that_is_set_during_a_pause_applies_to_the_next_commands(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            reader, writer = await api.door.connect()
+            writer.write(head("/databases/db/bulk_insert", "Connection: close\r\n") + chunk(b"[" + command("a", 1)))
+            await until(lambda: count_of(api))
+            await api.call("PUT", "/databases/db/admin/configuration/client", {"IdentityPartsSeparator": ":"})
+            writer.write(chunk(b",%b,%b]" % (command("s:", 1), command("s:", 2))) + chunk(b""))
+            await reader.read()
+            assert await count_of(api) == 3
+            writer.close()
+
+    run(main())
+
+
 def test_killing(run, open_api) -> None:
     """An operation that is killed ends, also while its client says nothing."""
 

@@ -169,6 +169,7 @@ class Insert:
             await self.commit()  # so large a document needs a batch of its own
         is_large = self.pieces_size > LOOP_BODY_SIZE_BYTES_MAX  # the first command, which began in earlier pieces
         text = await gil.run(is_large, lambda: self.cut_text(data))
+        self.batch.separator = self.request.id_separator(self.database)  # it may have changed while the client paused
         if not self.keeps_ids:
             text = text[await gil.run(is_large, lambda: add_commands(self.batch, text, 0)) :]
             await self.commit_if_full()
