@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 from pynori.cluster.commands.levels import SCHEMAS_LEVEL
 from pynori.cluster.model.records import enables_schema
 from pynori.cluster.state import ClusterState
 
 
-async def require_schema_support(state: ClusterState, configuration: dict[str, Any] | None) -> None:
+async def require_schema_support(state: ClusterState, configuration: object) -> None:
     """Raise OperationFailed if a checked configuration enables a schema, and a node is known to be too old."""
     if enables_schema(configuration):
         await state.supports(SCHEMAS_LEVEL)  # asks the nodes that have not told their level yet
