@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import zlib
 from typing import Any
 
 import pytest
@@ -119,6 +120,7 @@ def test_a_preview_has_the_documents_that_the_patch_touches(run, open_api) -> No
                 checked = await api.json("POST", f"{DB}/queries/check", patch)
                 shown = await api.json("POST", f"{DB}/queries", {"Query": checked["Texts"]["WithoutUpdate"]})
                 touched = await run_patch(api, patch)
+                assert int(preview.pop("Checksum"), 16) == sum(zlib.crc32(id.encode()) for id in touched), finder
                 assert preview == {"Total": count, "Ids": touched[:100], "IsStale": False}, finder
                 assert [row["@metadata"]["@id"] for row in shown["Results"]] == touched, finder
                 assert len(touched) == count

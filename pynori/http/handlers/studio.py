@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import zlib
 from contextlib import closing
 from dataclasses import replace
 
@@ -70,12 +71,15 @@ async def preview_query(request: Request) -> Response:
     threads = request.server.query_threads
     first_ids: list[str] = []
     total = 0
+    checksum = 0  # of the ids, in any order
     with closing(await threads.run(planned.begin, planned.job)) as execution:
         async for ids in by_query.batches_of(execution, BY_QUERY_BATCH, threads, planned.job):
             first_ids += ids[: PREVIEWED_IDS_MAX - len(first_ids)]
             total += len(ids)
+            checksum += sum(zlib.crc32(id.encode(errors="surrogatepass")) for id in ids)
             await asyncio.sleep(0)  # the batches are read ahead, and must not hold up other requests
-    return json_response({"Total": total, "Ids": first_ids, "IsStale": execution.facts.is_stale})
+    is_stale = execution.facts.is_stale
+    return json_response({"Total": total, "Ids": first_ids, "Checksum": f"{checksum:x}", "IsStale": is_stale})
 
 
 def _picks_at_random(query: Query) -> bool:

@@ -52,6 +52,7 @@ const UNIT_SECONDS: Record<string, number> = {
 export function parseTimespan(label: string, given: string): string | null {
   const text = given.trim();
   if (!text || /^(\d+\.)?\d\d:\d\d:\d\d(\.\d+)?$/.test(text)) return text || null;
+  if (/\d ?M$/.test(text)) throw new Error(`${label}: '${text}' could mean minutes or months. Write 30min or 30d.`);
   const [, amount, unit] = /^(\d{1,7}) ?(?!ms$)([a-z]+?)s?$/.exec(text.toLowerCase()) ?? [];
   if (!Object.hasOwn(UNIT_SECONDS, unit ?? ""))
     throw new Error(`${label} must be a duration such as 30m, 12h or 14d, got '${text}'.`);

@@ -50,5 +50,6 @@ test("a duration is read back as it was, also zero", () => {
     assert.equal(parseTimespan("The age", formatTimespan(duration)), duration);
   }
   assert.equal(parseTimespan("The age", ""), null);
+  assert.throws(() => parseTimespan("The age", "6M"), /minutes or months/);
   assert.throws(() => parseTimespan("The age", "5 ms"), /The age must be a duration/);
 });

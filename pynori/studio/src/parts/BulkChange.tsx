@@ -19,6 +19,7 @@ const CHANGED =
 export interface Preview {
   Total: number;
   Ids: string[];
+  Checksum: string;
   IsStale: boolean;
 }
 
@@ -42,7 +43,7 @@ interface Props {
   children?: ComponentChildren;
 }
 
-/** Counts the documents when it opens and again before it acts. If others have joined them, it asks again. */
+/** Counts the documents when it opens and again before it acts. If they have changed in between, it asks again. */
 export function BulkDialog({ titleFor, previewCall, onStarted, onClose, children, ...form }: Props) {
   const answer = useAnswer<Preview>(previewCall);
   const [recounted, setRecounted] = useState<Preview>();
@@ -52,8 +53,8 @@ export function BulkDialog({ titleFor, previewCall, onStarted, onClose, children
     const { value, error } = await ask<Preview>(previewCall, left);
     if (left.aborted) return { error: CANCELLED };
     if (!value) return { error };
-    const addedMax = recounted ? recounted.Total * GROWTH_TOLERATED : 0;
-    if (countAdded(preview!, value) <= addedMax) return perform(label, call);
+    const isTolerated = recounted && countAdded(recounted, value) <= recounted.Total * GROWTH_TOLERATED;
+    if (value.Checksum === preview!.Checksum || isTolerated) return perform(label, call);
     setRecounted(value);
     return { error: CHANGED };
   }

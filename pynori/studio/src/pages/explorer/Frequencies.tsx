@@ -1,6 +1,7 @@
 // The values of a field with the number of documents that have each. A click on one filters by it.
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
+import { isTimestamp } from "../../fields";
 import { count, counted } from "../../format";
 import type { Json } from "../../json";
 import { Problem } from "../../parts/basics";
@@ -84,8 +85,8 @@ function Lists({ path, counts, onPick }: { path: string; counts: Counts; onPick:
   const { months, byCount, byValue } = useMemo(() => {
     const values = counts.Values.map(([value, documentCount]): Line => ({ filter: [path, "=", value], documentCount }));
     const missing: Line[] = counts.Missing ? [{ filter: [path, "missing"], documentCount: counts.Missing }] : [];
-    // The months of a field with timestamps take the place of the list of all values.
-    const listed = counts.Months.length ? [] : values;
+    // The months take the place of the timestamps in the list of all values.
+    const listed = counts.Months.length ? values.filter(({ filter }) => !isTimestamp(filter[2])) : values;
     return {
       months: counts.Months.map(([month, documentCount]): Line => ({ filter: [path, "during", month], documentCount })),
       byCount: [...missing, ...values].sort((one, other) => other.documentCount - one.documentCount),
@@ -103,7 +104,7 @@ function Lists({ path, counts, onPick }: { path: string; counts: Counts; onPick:
     <>
       <Lines title="Months (UTC)" lines={months} onPick={onPick} />
       <Lines title="Most frequent" lines={isShort ? byCount : repeated} onPick={onPick} />
-      {!isShort && !months.length && (
+      {!isShort && byValue.length > (counts.Missing ? 1 : 0) && (
         <>
           <Lines
             key={wanted}

@@ -2,19 +2,21 @@
 import type { ComponentChildren } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { count } from "../../format";
+import { metadata } from "../../json";
 import { CopyRequest } from "../../parts/CopyRequest";
 import { linkWithin } from "../../route";
-import { databasePath, post, urlOf } from "../../server";
+import { databasePath, post, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { queryProgram } from "../../snippets/python";
-import { PAGE_SIZE } from "../documents/pagesOf";
+import { listing, PAGE_SIZE, type Page } from "../documents/pagesOf";
 import { type Exploration, select } from "./exploration";
 import { FilterText } from "./menus";
-import { ignoredWordsOf, searchedPaths, wholeQuery } from "./queries";
+import { ignoredWordsOf, queryByIds, searchedPaths, wholeQuery } from "./queries";
 import { EVERYTHING, needsQuery } from "./selection";
 import { sentenceOf } from "./wording";
 
 const LIMITS = [3, 10, 100];
+const NAMED_IDS_MAX = 100;
 
 function Chip({ label, onRemove, children }: { label: string; onRemove: () => void; children: ComponentChildren }) {
   return (
@@ -120,10 +122,22 @@ function Chips({ exploration, onFilterForm }: Omit<Props, "children">) {
   );
 }
 
+/** Returns the RQL of the documents on the screen. There is none for a listing that is cut after many rows. */
+function useQuery({ database, subject, selection, documentCount }: Exploration): string | undefined {
+  const listedCount = needsQuery(selection) ? undefined : selection.limit;
+  const call = listedCount && listedCount <= NAMED_IDS_MAX && listing(database, subject.collection, 0, listedCount);
+  const rows = useAnswer<Page>(call || undefined, undefined, documentCount).value?.Results;
+  if (!listedCount) return wholeQuery(subject, selection);
+  const ids = rows?.map((row) => metadata(row, "@id")) ?? [];
+  return ids.length ? queryByIds(subject, ids) : undefined;
+}
+
 /** Shows the RQL of the documents on the screen, with the ways to take it elsewhere. */
-function QueryLine({ exploration: { database, subject, selection } }: { exploration: Exploration }) {
+function QueryLine({ exploration }: { exploration: Exploration }) {
+  const { database, subject, selection } = exploration;
   const { collection: name } = subject;
-  const query = wholeQuery(subject, selection);
+  const query = useQuery(exploration);
+  if (!query) return null;
   const pageSize = selection.limit ?? PAGE_SIZE;
   const call = needsQuery(selection)
     ? post(databasePath(database, "queries"), { Query: query, PageSize: pageSize })

@@ -4,7 +4,7 @@
 import { type FieldSummary, fieldsOf, isTimestamp } from "../../fields";
 import { queryOf, quoted } from "../../format";
 import { type Json, type JsonObject, stringify } from "../../json";
-import { type Filter, isQueryable, needsQuery, type Selection, wordsOf } from "./selection";
+import { type Filter, isQueryable, type Selection, wordsOf } from "./selection";
 import { NUMBER } from "./values";
 
 const SEARCHED_FIELDS_MAX = 24;
@@ -35,8 +35,9 @@ export interface Subject {
   names: Set<string>;
 }
 
-/** Tells whether RQL can name a member. It has no empty name, and takes a final [] or [0] for the way into an array. */
-export const isNameable = (name: string) => !/^$|\[\d*\](\.|$)/.test(name);
+/** Tells whether RQL can name a member. It has no empty name, takes [] or [0] for the way into an array, and id() for the id. */
+export const isNameable = (name: string) =>
+  !name.split(".").includes("") && !/\[\d*\](\.|$)/.test(name) && name.toLowerCase() !== "id()";
 
 /** Tells whether a column can be filtered and sorted. */
 export const canQuery = ({ names }: Pick<Subject, "names">, path: string) =>
@@ -174,12 +175,13 @@ export function unlimitedQuery(subject: Subject, selection: Selection): string {
   return `${start} order by ${fieldOf(subject, order.path)}${order.path === "@id" ? "" : " nulls last"}`;
 }
 
-/** Writes the query that gives the documents on the screen. */
-export function wholeQuery(subject: Subject, selection: Selection): string {
-  if (!selection.limit) return unlimitedQuery(subject, selection);
-  const order = needsQuery(selection) ? selection.order : { path: "@last-modified", isDescending: true };
-  return `${unlimitedQuery(subject, { ...selection, order })} limit ${selection.limit}`;
-}
+/** Writes the query that gives the documents on the screen, unless they are the first ones of a plain listing. */
+export const wholeQuery = (subject: Subject, selection: Selection) =>
+  unlimitedQuery(subject, selection) + (selection.limit ? ` limit ${selection.limit}` : "");
+
+/** Writes the query for the first documents of a listing. No order in RQL is the same as that of a listing. */
+export const queryByIds = ({ collection }: Subject, ids: string[]) =>
+  `${queryOf(collection)} where id() in (${ids.map(literal).join(", ")})`;
 
 /** Writes the query that selects one field of all documents that pass the filters, for `queries/values`. */
 export function valuesQuery(subject: Subject, selection: Selection, path: string): string {

@@ -46,13 +46,21 @@ export function rightsFields(stored?: Rights): FieldSpec[] {
   ];
 }
 
+/** Returns the access by database. Throws an Error for a database that is in two lists. */
+function permissionsOf(values: Values): Record<string, string> {
+  const grants = Object.keys(ACCESSES).flatMap((access) => splitList(values[access]).map((name) => [name, access]));
+  for (const [name, access] of grants) {
+    if (grants.some(([other, otherAccess]) => other.toLowerCase() === name.toLowerCase() && otherAccess !== access))
+      throw new Error(`${name} is in two lists. Keep it in only one.`);
+  }
+  return Object.fromEntries(grants);
+}
+
 /** Converts the values of `rightsFields` to the fields of a request. */
 export const rightsOf = (values: Values) => ({
   Name: values.Name.trim(),
   SecurityClearance: values.SecurityClearance,
-  Permissions: Object.fromEntries(
-    Object.keys(ACCESSES).flatMap((access) => splitList(values[access]).map((name) => [name, access])),
-  ),
+  Permissions: permissionsOf(values),
 });
 
 /** Returns the timestamp that is a typed number of days from now, or null if none is typed. */
