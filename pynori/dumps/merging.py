@@ -10,7 +10,10 @@ _BY_COLLECTION = {
     "Revisions": ("Collections",),
     "TimeSeries": ("Collections", "NamedValues"),
     "SchemaValidation": ("ValidatorsPerCollection",),
+    "ConflictSolverConfig": ("ResolveByCollection",),
 }
+# The member of each part that applies to all other collections.
+_FALLBACKS = {"Revisions": "Default", "ConflictSolverConfig": "AuthoritativeNode"}
 _SEPARATOR = "IdentityPartsSeparator"
 
 
@@ -23,6 +26,9 @@ def merge_configuration(field: str, stored: object, imported: Configuration) -> 
     if field == "SchemaValidation" and bool(stored.get("Disabled")) != bool(imported.get("Disabled")):
         stored, imported = _disable_one_by_one(stored), _disable_one_by_one(imported)
     merged = dict(imported)
+    fallback = _FALLBACKS.get(field)
+    if fallback and stored.get(fallback) and not imported.get(fallback):
+        merged[fallback] = stored[fallback]
     for member in _BY_COLLECTION.get(field, ()):
         rules = imported.get(member) or {}
         named = {name.lower() for name in rules}

@@ -8,11 +8,20 @@ SCHEMAS = "ValidatorsPerCollection"
 COLON = {"IdentityPartsSeparator": ":"}
 
 
-@pytest.mark.parametrize(("field", "member"), [("Revisions", "Collections"), ("TimeSeries", "NamedValues")])
+@pytest.mark.parametrize(
+    ("field", "member"),
+    [("Revisions", "Collections"), ("TimeSeries", "NamedValues"), ("ConflictSolverConfig", "ResolveByCollection")],
+)
 def test_rules_are_replaced_by_collection(field, member):
     stored = {member: {"Users": {"n": 1}, "Orders": {"n": 2}}}
     merged = merge_configuration(field, stored, {member: {"users": {"n": 3}}})
     assert merged == {member: {"users": {"n": 3}, "Orders": {"n": 2}}}
+
+
+def test_a_default_rule_stays_unless_the_dump_has_one():
+    stored = {"Default": {"n": 1}}
+    assert merge_configuration("Revisions", stored, {"Default": None}) == stored
+    assert merge_configuration("Revisions", stored, {"Default": {"n": 2}}) == {"Default": {"n": 2}}
 
 
 def test_disabled_schemas_of_one_side_leave_those_of_the_other_in_force():

@@ -109,7 +109,7 @@ class RecordImport:
             await self._put_configuration(field, configuration)
         elif field == SOLVER:
             rules = await asyncio.to_thread(code_checks.checked_solver, _typed(field, value, OBJECT), self._scripts)
-            await self._set(field, rules)
+            await self._put_configuration(field, rules)
         elif field == "LockMode":
             await self._set(field, checked_lock_mode(value))
         elif field == "Settings":
@@ -137,6 +137,8 @@ class RecordImport:
             return
         if field == "SchemaValidation":
             await require_schema_support(self._state, imported)
+        if field == "Client" and self._state.client_configuration.id_separator(None) != "/":
+            imported = {**imported, "IdentityPartsSeparator": None}  # it would hide the server's
         await self._change(field, merge)
 
     async def _put_settings(self, given: list[dict[str, Any]]) -> None:
