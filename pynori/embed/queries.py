@@ -118,7 +118,7 @@ class EmbeddedQueries(Part):
 
     def definitions(self) -> list[dict[str, Any]]:
         async def read() -> list[dict[str, Any]]:
-            return [index.to_json() for index in self.indexes.all()]
+            return [self.indexes.shown(index) for index in self.indexes.all()]
 
         return self._on_loop(read)
 

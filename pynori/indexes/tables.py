@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from pynori.documents.time_rules import archived_rule_in
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.indexes.auto import AutoIndexDefinition
-from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.definition import ARCHIVED, ARCHIVED_RULES, IndexDefinition
+from pynori.indexes.settings import ARCHIVED_DEFAULT
 
 Definition = IndexDefinition | AutoIndexDefinition
 
@@ -16,6 +18,14 @@ class UnreadableDefinition(IndexDefinition):
     """Stands for a stored definition that cannot be read. Its index is faulty, and its one map says why."""
 
     __slots__ = ()
+
+
+def with_stated_rule(stored: Mapping[str, Any], settings: Mapping[str, str | None]) -> Mapping[str, Any]:
+    """Return a stored definition with its rule for archived documents, if a deployment would apply another default."""
+    has_default = any(
+        archived_rule_in(each, ARCHIVED_DEFAULT) for each in (stored.get("Configuration") or {}, settings)
+    )
+    return {ARCHIVED: ARCHIVED_RULES[0], **stored} if has_default else stored
 
 
 def checked_tables(record: Mapping[str, Any]) -> dict[str, Any]:

@@ -78,6 +78,8 @@ def test_index_keeps_its_rule_and_its_entries_when_it_is_read_and_deployed_again
             indexes = api.server.databases.look_up("db")[0].indexes
             built = indexes.all()
             await api.json("PUT", SETTINGS, {f"Indexing.Static.{ARCHIVED}": "IncludeArchived"}, 204)
+            edited = await api.json("GET", DATABASE + "/definition?kind=index&name=Open")
+            assert edited["Definition"][ARCHIVED] == "ExcludeArchived"
             for _ in range(2):
                 shown = (await api.json("GET", DATABASE + "/indexes"))["Results"]
                 assert [each[ARCHIVED] for each in shown] == ["ExcludeArchived"] * 2

@@ -18,6 +18,7 @@ from pynori.cluster.model.records import all_tasks, find_name
 from pynori.cluster.model.shard_table import SCHEDULES
 from pynori.cluster.state import ClusterState
 from pynori.http.core.access import Permission
+from pynori.indexes.tables import with_stated_rule
 from pynori.server.databases.ongoing import CONNECTION_STRINGS
 from pynori.server.tasks.etl.pipeline import STEERING
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
@@ -79,6 +80,13 @@ def _named(definitions: Mapping[str, Any] | None, name: str) -> Any:
 
 def _record_entry(field: str, state: ClusterState, database: str, name: str) -> Stored:
     return Stored(_named(state.records.shared(database).get(field), name), Row("records", database.lower(), (field,)))
+
+
+def _index(state: ClusterState, database: str, name: str) -> Stored:
+    stored = _record_entry("Indexes", state, database, name)
+    if stored.definition is None:
+        return stored
+    return stored._replace(definition=with_stated_rule(stored.definition, state.records.shared(database)["Settings"]))
 
 
 def _server_entry(key: str, state: ClusterState, database: str, name: str) -> Stored:
@@ -149,7 +157,7 @@ DATABASE_KINDS: dict[str, Kind] = {
     "connection-string": Kind(_connection_string, DATABASE_ADMIN, is_named=True, has_secrets=True),
     "data-archival": Kind(partial(_record_field, "DataArchival"), READ),
     "expiration": Kind(partial(_record_field, "Expiration"), READ),
-    "index": Kind(partial(_record_entry, "Indexes"), READ, ("index.put", "index.delete"), is_named=True),
+    "index": Kind(_index, READ, ("index.put", "index.delete"), is_named=True),
     "refresh": Kind(partial(_record_field, "Refresh"), READ),
     "revisions": Kind(partial(_record_field, "Revisions"), READ),
     "revisions-bin": Kind(partial(_record_field, "RevisionsBin"), READ),

@@ -18,6 +18,7 @@ from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
 from pynori.errors import ConcurrencyError
+from pynori.indexes.tables import with_stated_rule
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.base.bodies import value_of
 from pynori.server.base.operations import Operation
@@ -92,8 +93,9 @@ async def export_dump(
     state, job, reported_ms = server.state, Job(opened.database.id), 0.0
     with closing(opened.database.snapshot()) as snapshot:
         record, has_conflicts = opened.record, opened.database.conflict_count > 0
+        indexes = {name: with_stated_rule(stored, record["Settings"]) for name, stored in record["Indexes"].items()}
         catalog = Catalog(
-            record["Indexes"], record["AutoIndexes"],
+            indexes, record["AutoIndexes"],
             dumped_record(record, has_conflicts, options, result) if "DatabaseRecord" in options.types else None,
             state.identities.last(opened.name), _values(state, opened.name), opened.subscriptions.store.all(),
         )  # fmt: skip
