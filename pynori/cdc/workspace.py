@@ -172,7 +172,7 @@ class Workspace:
         for attempt in range(limits.IDENTITY_TRIES_MAX):
             # Skip twice as far after each attempt that met a taken id.
             number = max(database.last_etag, self._last_number) + 2**attempt
-            new_ids = NewIds(number, database.node_tag, guid())
+            new_ids = NewIds(number, database.node_tag, guid(), database.id_separator)
             script_input = document_input(document, draft.id, script.arguments, new_ids=new_ids)
             try:
                 with closing(database.snapshot()) as snapshot:

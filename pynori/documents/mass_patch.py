@@ -49,9 +49,8 @@ class PatchedPart:
 class MassPatch:
     """One script over the documents of one database, part after part."""
 
-    def __init__(self, database: Database, script: PatchScript, separator: str) -> None:
+    def __init__(self, database: Database, script: PatchScript) -> None:
         self._database = database
-        self._separator = separator
         self._script = script
         self._program = script.program(patch_realm(database.id))
         self._plain = PlainCalls(database.scripts, self._program, script.arguments)
@@ -126,7 +125,7 @@ class MassPatch:
         from the next empty one on are dropped.
         """
         database, script = self._database, self._script
-        new_ids = NewIds(1, database.node_tag, guid(), self._separator)
+        new_ids = NewIds(1, database.node_tag, guid(), database.id_separator)
         left = [place for place, text in enumerate(texts) if not text]
         count = 1
         while left:

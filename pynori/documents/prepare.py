@@ -97,7 +97,7 @@ class Preparer:
         """Prepare and write the commands, all or nothing. Gives their results in order.
 
         job: may end the scripts. repeats: if False, a request that loses a race fails with ConcurrencyError at once.
-        separator: like a slash, it asks for a number at the end of an id in a put, also in that of a script.
+        separator: like a slash, it asks for a number at the end of the id of a put command. Scripts use the database's.
         """
         if self._closed:
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")

@@ -70,7 +70,7 @@ class PatchRequest:
     rested_on: dict[bytes, tuple[str, str]] = field(default_factory=dict)
     job: Job | None = None  # ends the scripts when it is cancelled
     tries_left: int = 1  # of preparing it again on its own, after another write has come in between
-    separator: str = "/"  # like a slash, it asks for a number at the end of an id
+    separator: str = "/"  # like a slash, it asks for a number at the end of the id of a put command
 
     def clear(self) -> None:
         self.simple, self.results, self.written, self.rested_on = [], [], [], {}
@@ -148,7 +148,7 @@ class Patcher:
         elif isinstance(script, PatchScript):
             reads = ScriptReads(view)
             document = reads.marked(command.id, before) if is_unwritten else before
-            outcome = await self._call(script, document, command.id, view, reads.load, request)
+            outcome = await self._call(script, document, command.id, view, reads.load, request.job)
             is_large = is_large or len(outcome.document) > LOOP_BODY_SIZE_BYTES_MAX
             result.document = await gil.run(is_large, partial(bytes_of, outcome.document))
             result.output = outcome.output
@@ -167,15 +167,15 @@ class Patcher:
         return result if command.is_test else write_patched(request, view, command, result)
 
     async def _call(
-        self, script: PatchScript, document: bytes, id: str, view: PreparedView, load: Load, request: PatchRequest
+        self, script: PatchScript, document: bytes, id: str, view: PreparedView, load: Load, job: Job | None
     ) -> ScriptOutcome:
         """Run the script, again with higher numbers while an id that it makes is taken. Raises JavaScriptError."""
         step = 1
         for _ in range(IDENTITY_TRIES_MAX):
             number = max(self._database.last_etag, self._last_number) + step
-            new_ids = NewIds(number, self._database.node_tag, guid(), request.separator)
+            new_ids = NewIds(number, self._database.node_tag, guid(), self._database.id_separator)
             script_input = document_input(document, id, script.arguments, paths=script.paths, new_ids=new_ids)
-            outcome = await self._run(script, script_input, load, request.job)
+            outcome = await self._run(script, script_input, load, job)
             if not outcome.made:
                 return outcome
             self._last_number = number + len(outcome.made) - 1

@@ -30,6 +30,7 @@ class PreparedDatabase(Protocol):
     id: str
     name: str
     node_tag: str
+    id_separator: str
 
     @property
     def last_etag(self) -> int: ...

@@ -51,7 +51,7 @@ class NewIds(msgspec.Struct, frozen=True):
     number: int  # the first one that may be free
     tag: str
     guid: str
-    separator: str = "/"  # the request's, which ends an incomplete id as a slash does
+    separator: str = "/"  # the database's, which ends an incomplete id as a slash does
 
 
 class ScriptOutcome(msgspec.Struct, frozen=True):

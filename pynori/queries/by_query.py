@@ -172,14 +172,13 @@ def deletion(database: Database) -> Work:
 
 def patching(
     database: Database, query: Query, parameters: Mapping[str, Any], threads: QueryThreads | None = None,
-    details: bool = True, separator: str = "/",
+    details: bool = True,
 ) -> Work:  # fmt: skip
     """Run the query's `update` script over documents. Raises InvalidQuery when it has none.
 
     threads: in which many documents are patched at once. details: the work returns its entries.
-    separator: like a slash, it asks for a number at the end of an id that the script puts.
     """
-    return _Patching(database, patch_script(query, parameters), threads, details, separator)
+    return _Patching(database, patch_script(query, parameters), threads, details)
 
 
 def patch_script(query: Query, parameters: Mapping[str, Any]) -> PatchScript:
@@ -204,15 +203,12 @@ class _Patching:
     `run` sets `following` to the ids of the next batch, so that they can be prepared while this one is written.
     """
 
-    def __init__(
-        self, database: Database, script: PatchScript, threads: QueryThreads | None, details: bool, separator: str
-    ) -> None:
+    def __init__(self, database: Database, script: PatchScript, threads: QueryThreads | None, details: bool) -> None:
         self._database = database
         self._script = script
         self._threads = threads
         self._details = details
-        self._separator = separator
-        self._mass = MassPatch(database, script, separator)
+        self._mass = MassPatch(database, script)
         self._ahead: PatchedPart | None = None
         self.following: list[str] = []
         self.processed = 0
@@ -267,9 +263,7 @@ class _Patching:
             part = ids[len(results) : len(results) + self._transaction_size]
             commands = [PatchCommand(id, self._script) for id in part]
             try:
-                results += await self._database.patches.submit(
-                    commands, job, repeats=len(part) == 1, separator=self._separator
-                )
+                results += await self._database.patches.submit(commands, job, repeats=len(part) == 1)
             except (LimitExceeded, ConcurrencyError) as error:
                 if len(part) == 1:
                     raise

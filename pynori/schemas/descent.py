@@ -43,6 +43,10 @@ _decode_object = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _decode_array = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
+class _BudgetSpent(Exception):
+    """The search for the cause of a violation has done all the work that it may."""
+
+
 class Finding(NamedTuple):
     """A broken rule, with the attributes of the library's errors."""
 
@@ -87,7 +91,7 @@ class Descent:
             nonlocal work_left
             work_left -= len(visit.json) + _WORK_PER_QUESTION_BYTES
             if work_left < 0:
-                raise TimeoutError
+                raise _BudgetSpent
             return bool(self._validator.is_valid(b'{"%d":%b}' % (self._numbers[visit.rule], visit.json)))
 
         seen: set[tuple[Steps, Steps]] = set()
@@ -99,7 +103,7 @@ class Descent:
                 for cause in self._causes(visit, fits):
                     is_explained = True
                     yield cause
-            except TimeoutError:
+            except _BudgetSpent:
                 if not is_explained:
                     yield Finding(visit.path, visit.rule, "the value does not fit")
                 return

@@ -84,6 +84,7 @@ def test_groups_are_prepared_while_others_are_written(monkeypatch: pytest.Monkey
             id, name, node_tag = database.id, database.name, database.node_tag
             get, head, snapshot = database.get, database.head, database.snapshot
             last_etag = 0
+            id_separator = "/"
 
             def submit(self, batch: object) -> asyncio.Future[object]:
                 async def late() -> object:

@@ -44,11 +44,12 @@ async def write_in_every_way(api: Any, prefix: str, **fields: str) -> int:
     """Store documents under an id that ends in a separator, and return how many."""
     large = "x" * LOOP_BODY_SIZE_BYTES_MAX
     script = f"put({json.dumps(prefix)}, {json.dumps(DOCUMENT)}); this.n = Math.random();"
+    only_if_new = {"Commands": [put(prefix) | {"ChangeVector": ""}]}
     writes = [
         ("PUT", f"/docs?id={quote(prefix)}", DOCUMENT),
         ("PUT", f"/docs?id={quote(prefix)}", DOCUMENT | {"text": large}),
         ("POST", "/bulk_docs", {"Commands": [put(prefix)]}),
-        ("POST", "/bulk_docs", {"Commands": [put(prefix) | {"ChangeVector": ""}]}),
+        ("POST", "/bulk_docs", only_if_new),
         ("POST", "/bulk_docs", {"Commands": [put(prefix, text=large)]}),
         ("POST", "/bulk_docs", {"TransactionMode": "SingleNode", "Commands": [put(prefix)]}),
         ("POST", "/bulk_docs", {"Commands": [put(prefix), put("other|")]}),
@@ -60,7 +61,7 @@ async def write_in_every_way(api: Any, prefix: str, **fields: str) -> int:
     await save(api, put("host"))
     for method, path, body in writes * 2:
         response = await api.call(method, DATABASE + path, body, **fields)
-        is_duplicate = fields and response.status == 409  # the put that expects no document
+        is_duplicate = fields and response.status == 409 and body == only_if_new
         assert response.status in (200, 201) or is_duplicate, (path, response)
     return 2 * len(writes)
 
@@ -83,12 +84,13 @@ def test_separator_and_slash_get_a_number_in_every_write(run, open_api, separato
     run(main())
 
 
-def test_request_with_literal_ids_completes_only_a_slash(run, open_api) -> None:
+def test_request_with_literal_ids_completes_only_a_slash_and_the_puts_of_scripts(run, open_api) -> None:
     async def main() -> None:
         async with open_api() as api:
             await api.json("PUT", OWN, COLON, 204)
             await write_in_every_way(api, "y:", pynori_literal_ids="true")
-            assert await ids_from(api, "y:") == ["y:"]
+            literal, *put_by_scripts = await ids_from(api, "y:")
+            assert (literal, len(put_by_scripts)) == ("y:", 4)
             count = await write_in_every_way(api, "y/", pynori_literal_ids="true")
             assert len(await ids_from(api, "y/")) == count
 

@@ -81,7 +81,8 @@ def _differs(old: Any, new: Any) -> bool:
         known = _folded(old)
         if any(_adds(known.get(name.upper()), new.get(name)) for name in ADDABLE):
             return True
-        return any(_differs(value, new.get(name)) for name, value in old.items())
+        given = _folded(new)
+        return any(_differs(value, new.get(name, given.get(name.upper()))) for name, value in old.items())
     if isinstance(old, list) and isinstance(new, list):
         return len(old) != len(new) or any(map(_differs, old, new))
     return new is not None and bool(old or new) and old != new

@@ -85,12 +85,11 @@ def run_patch(request: Request, command_of: Callable[[Request], PatchCommand], i
         return await gil.run(is_large, partial(patch_answer, result, is_debug))
 
     async def large() -> Response:
-        command = await asyncio.to_thread(command_of, request)
-        return await respond(database.prepare([command], request.id_separator(database)), True)
+        return await respond(database.prepare([await asyncio.to_thread(command_of, request)]), True)
 
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or is_large_document(database, request.text("id")):
         return large()
-    return respond(database.prepare([command_of(request)], request.id_separator(database)), False)
+    return respond(database.prepare([command_of(request)]), False)
 
 
 def patch_answer(result: PatchResult, is_debug: bool) -> Response:

@@ -356,8 +356,7 @@ def patch_by_query(request: Request) -> Answer:
     query = replace(from_body(body, bytes(fields_of(request.body)["Query"])), patches=True)
     database = request.open_database().database
     threads = request.server.query_threads
-    details, separator = request.flag("details"), request.id_separator(database)
-    work = by_query.patching(database, parsed(query), query.exact_parameters, threads, details, separator)
+    work = by_query.patching(database, parsed(query), query.exact_parameters, threads, request.flag("details"))
     return start_by_query(request, query, work, "UpdateByQuery")
 
 

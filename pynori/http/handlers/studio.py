@@ -97,7 +97,6 @@ async def try_patch(request: Request) -> Response:
         return PatchCommand(request.required("id"), script, is_test=True)
 
     command = await asyncio.to_thread(test_command)
-    database = request.open_database().database
-    (result,) = await database.prepare([command], request.id_separator(database))
+    (result,) = await request.open_database().database.prepare([command])
     assert isinstance(result, PatchResult)
     return await asyncio.to_thread(patch_answer, result, True)

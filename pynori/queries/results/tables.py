@@ -59,9 +59,10 @@ def _cells_of(result: bytes) -> Cells:
 def _add(cells: Cells, column: str, value: bytes) -> None:
     if not value.startswith(b"{"):
         free_column, number = column, 1
-        while cells.setdefault(free_column, value) != value:  # the member "a.b" beside the member "b" of "a"
+        while free_column in cells and column != ID:  # the member "a.b" beside the member "b" of "a"
             number += 1
             free_column = f"{column} ({number})"
+        cells[free_column] = value
         return
     for name, inner in fields_of(value).items():
         _add(cells, f"{column}.{name}", bytes(inner))

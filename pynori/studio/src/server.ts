@@ -4,7 +4,7 @@ import { useLayoutEffect, useState } from "preact/hooks";
 import { type Json, parse, parseStatistics, stringify } from "./json";
 
 /** Keeps the server from completing an id that happens to end in the database's IdentityPartsSeparator. */
-const LITERAL_IDS = { "Pynori-Literal-Ids": "true" };
+export const LITERAL_IDS = { "Pynori-Literal-Ids": "true" };
 
 /** A request to the server. Its path is relative to the server's root. */
 export interface Call {

@@ -1,5 +1,5 @@
 // The buttons that copy a request as a curl command or as a Python program.
-import { bodyOf, type Call, methodOf, urlOf } from "../server";
+import { bodyOf, type Call, LITERAL_IDS, methodOf, urlOf } from "../server";
 import { hasToken, isEmbedded } from "../session";
 import { asCurl } from "../snippets/curl";
 import { asPython } from "../snippets/python";
@@ -19,7 +19,9 @@ export function CopyRequest({ call: given, output, program }: Props) {
   function written(write: (request: CopiedRequest) => string): string | undefined {
     const call = typeof given === "function" ? given() : given;
     if (!call) return undefined;
-    const request = { method: methodOf(call), url: urlOf(call.path), headers: call.headers, body: bodyOf(call) };
+    const storesDocuments = call.body !== undefined && /\/(bulk_)?docs(\?|$)/.test(call.path);
+    const headers = storesDocuments ? { ...LITERAL_IDS, ...call.headers } : call.headers;
+    const request = { method: methodOf(call), url: urlOf(call.path), headers, body: bodyOf(call) };
     return write({ ...request, output, usesToken: hasToken() });
   }
   if (isEmbedded.value) return null; // its page serves only the browser that has its secret
