@@ -69,7 +69,12 @@ def stored_text(operations: Operations, collection: str) -> str | None:
 
 
 def store(operations: Operations, collection: str, text: str | None) -> None:
-    """Set the schema of one collection, or remove it if `text` is None."""
+    """Set the schema of one collection, or remove it if `text` is None. Raises InvalidArgument."""
+    if text is not None and (operations.configuration(FIELD) or {}).get("Disabled"):
+        raise InvalidArgument(
+            "schema validation is turned off for this database, so the schema would not be enforced. "
+            "Turn it on in the Studio, or set 'Disabled' to false in the configuration of the schemas."
+        )
     definitions = {} if text is None else {collection: {"Schema": text}}
     operations.configure(FIELD, {VALIDATORS: definitions, "OnlyCollection": collection})
 

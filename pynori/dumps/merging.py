@@ -14,7 +14,7 @@ _BY_COLLECTION = {
 }
 # The member of each part that applies to all other collections.
 _FALLBACKS = {"Revisions": "Default", "ConflictSolverConfig": "AuthoritativeNode"}
-_SEPARATOR = "IdentityPartsSeparator"
+SEPARATOR = "IdentityPartsSeparator"
 
 
 def merge_configuration(field: str, stored: object, imported: Configuration) -> Configuration:
@@ -56,8 +56,8 @@ def _disable_one_by_one(schemas: Configuration) -> Configuration:
 
 def _merge_client(stored: Configuration, imported: Configuration) -> Configuration:
     """Keep the target's separator. Without it, documents that its clients save under a prefix overwrite each other."""
-    if stored.get("Disabled") or not stored.get(_SEPARATOR):
+    if stored.get("Disabled") or not stored.get(SEPARATOR):
         return imported
     if imported.get("Disabled"):
         return stored
-    return {**imported, _SEPARATOR: stored[_SEPARATOR]}
+    return {**imported, SEPARATOR: stored[SEPARATOR]}

@@ -203,6 +203,13 @@ def test_an_import_of_a_dump_leaves_out_what_does_not_fit(place: str, tmp_path: 
     assert ids_at(place) == {"users/old", "users/3"}
 
 
+def test_a_schema_is_not_set_while_validation_is_off(place: str) -> None:
+    with pynori.open(place) as db:
+        db.backend.operations.configure("SchemaValidation", {"Disabled": True, "ValidatorsPerCollection": {}})
+        with pytest.raises(InvalidArgument, match="turned off"):
+            db.collection("Orders").set_schema({})
+
+
 def test_an_import_of_a_dump_keeps_the_schemas_of_other_collections(place: str, tmp_path: Path) -> None:
     with pynori.open(tmp_path / "other") as db:
         db.collection("Orders").set_schema({"required": ["total"]})

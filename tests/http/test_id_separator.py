@@ -97,6 +97,23 @@ def test_request_with_literal_ids_completes_only_a_slash_and_the_puts_of_scripts
     run(main())
 
 
+@pytest.mark.parametrize(
+    ("server_wide", "has_documents", "expected"), [(None, False, "-"), (None, True, "/"), (":", False, ":")]
+)
+def test_only_a_new_database_takes_the_separator_of_a_dump(run, open_api, server_wide, has_documents, expected) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await api.json("PUT", SERVER_WIDE, {"IdentityPartsSeparator": server_wide}, 204)
+            if has_documents:
+                await save(api, put("a"))
+            dump = {"BuildVersion": 72, "DatabaseRecord": {"Client": {"IdentityPartsSeparator": "-"}}}
+            response = await api.call("POST", DATABASE + "/smuggler/import", dump)
+            assert (b"already uses" in response.body) == (expected != "-"), response
+            assert await separator_of(api) == expected
+
+    run(main())
+
+
 def test_rows_keep_their_ids_except_in_the_csv_import_of_ravendb(run, open_api) -> None:
     async def main() -> None:
         async with open_api() as api:

@@ -15,7 +15,7 @@ from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.records import DEFAULTS, Record, checked_lock_mode
 from pynori.documents.time_rules import TIME_RULES
 from pynori.dumps.catalog import OWN_PREFIX, is_set, option_of
-from pynori.dumps.merging import merge_configuration
+from pynori.dumps.merging import SEPARATOR, merge_configuration
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import REFUSALS
@@ -89,9 +89,10 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
 
 
 class RecordImport:
-    """Belongs to the event loop."""
+    """Belongs to the event loop. `is_empty` tells that the database had no documents before the import."""
 
-    def __init__(self, server: Server, database: str, options: DumpOptions, result: DumpResult) -> None:
+    def __init__(self, server: Server, database: str, options: DumpOptions, result: DumpResult, is_empty: bool) -> None:
+        self._is_empty = is_empty
         self._state, self._scripts = server.state, server.scripts
         self._database = database
         self._options = options
@@ -137,9 +138,18 @@ class RecordImport:
             return
         if field == "SchemaValidation":
             await require_schema_support(self._state, imported)
-        if field == "Client" and self._state.client_configuration.id_separator(None) != "/":
-            imported = {**imported, "IdentityPartsSeparator": None}  # it would hide the server's
+        if field == "Client":
+            imported = self._without_other_separator(imported)
         await self._change(field, merge)
+
+    def _without_other_separator(self, client: Mapping[str, Any]) -> Mapping[str, Any]:
+        """Leave out a separator that would change the meaning of the ids that the target's clients send."""
+        own = self._state.records.shared(self._database).get("Client")
+        current, imported = self._state.client_configuration.id_separator(own), client.get(SEPARATOR)
+        if imported in (None, current) or (self._is_empty and current == "/"):
+            return client
+        self._result.leave_out(KIND, f"'{SEPARATOR}' {imported!a}", f"the database already uses {current!a}")
+        return {**client, SEPARATOR: None}
 
     async def _put_settings(self, given: list[dict[str, Any]]) -> None:
         kept = {}
