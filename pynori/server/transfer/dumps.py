@@ -58,7 +58,7 @@ class _ClusterTarget(CatalogTarget):
         super().__init__(opened.indexes)
         self._state, self._name, self._database = server.state, opened.name, opened.database
         self._subscriptions = opened.subscriptions
-        self._record = RecordImport(server, opened.name, options, result, opened.database.document_count == 0)
+        self._record = RecordImport(server, opened.name, options, result, opened.database.document_count() == 0)
 
     async def put_record_part(self, name: str, value: Any) -> None:
         await self._record.put(name, value)
