@@ -411,7 +411,13 @@ class Indexes:
         return self._turn
 
     async def reconcile(self) -> None:
-        """Bring what there is into line with the record."""
+        """Bring what there is into line with the record.
+
+        It goes on if its caller is cancelled. Otherwise the next turn would meet a thread that is still making files.
+        """
+        await asyncio.shield(self._reconcile_in_turn())
+
+    async def _reconcile_in_turn(self) -> None:
         async with self._turn:
             if not self._closed:
                 await self._reconcile([])

@@ -6,6 +6,8 @@ The fixture `run` calls each of its arguments with a newly started server on the
 from __future__ import annotations
 
 import asyncio
+import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,6 +18,7 @@ from pynori_core.base import CorruptError
 from pynori import limits
 from pynori.cli import check
 from pynori.errors import OperationFailed
+from pynori.indexes import folders
 from pynori.indexes.auto import AutoField, AutoIndexDefinition
 from pynori.server.databases.compaction import compact
 from tests.indexes.shop import NAME, Shop
@@ -255,3 +258,28 @@ def test_a_damaged_automatic_index_is_built_anew(run: Run, tmp_path: Path, when:
     run(again)
     aside = [path.name for path in (tmp_path / "data" / "Indexes" / NAME).iterdir() if "damaged" in path.name]
     assert aside, "the damaged files are gone"
+
+
+def test_a_query_that_is_cancelled_while_its_index_is_made_leaves_it_to_the_next(
+    run: Run, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write_owner, has_begun, made = folders._write_owner, threading.Event(), []
+
+    def write_slowly(*arguments) -> None:
+        made.append(arguments)
+        has_begun.set()
+        time.sleep(0.2)
+        write_owner(*arguments)
+
+    async def query_twice(shop: Shop) -> None:
+        await shop.put_all("Users", PEOPLE)
+        monkeypatch.setattr(folders, "_write_owner", write_slowly)
+        monkeypatch.setattr(type(shop.indexes), "_reconcile_followed", lambda _: asyncio.sleep(0))
+        first = asyncio.create_task(shop.auto("Users", "Name"))
+        await asyncio.to_thread(has_begun.wait, 30)
+        first.cancel()
+        index = await shop.auto("Users", "Name")
+        assert await shop.ids(index, "Name", "name 7") == ["users/7"]
+        assert len(made) == 1
+
+    run(query_twice)
