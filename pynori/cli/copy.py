@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from urllib.parse import urlsplit
 
 import click
 
@@ -20,7 +19,7 @@ from pynori.client.tls import token_of, variable_of
 from pynori.documents.transfer import Parcel, chunk_names, read_parcel
 from pynori.errors import AlreadyExists, BadRequest, OperationFailed, PynoriError
 from pynori.indexes.definition import REPLACEMENT_PREFIX
-from pynori.runtime.net.address import is_secure
+from pynori.runtime.net.address import host_and_path, is_secure
 from pynori.security.keys import Key
 
 
@@ -83,7 +82,10 @@ def command(source: str, target: str, in_the_clear: bool, target_token: str | No
 
 def _refuse_shared_token(source: str, target: str) -> None:
     """Refuse to send one token to two servers, because each could use it on the other."""
-    if not (is_secure(source) and is_secure(target)) or urlsplit(source).netloc == urlsplit(target).netloc:
+    if not (is_secure(source) and is_secure(target)):
+        return
+    (source_host, _), (target_host, _) = host_and_path(source), host_and_path(target)
+    if source_host == target_host:
         return
     with ending_on_errors():
         if token_of(Options(**tls_keywords())):

@@ -40,8 +40,7 @@ from pynori.errors import (
     PreconditionFailed,
     PynoriError,
 )
-from pynori.runtime.net.address import Address, is_secure
-from pynori.runtime.net.channel import UPGRADE
+from pynori.runtime.net.address import UPGRADE, Address, is_secure
 from pynori.runtime.scheduling import threads
 
 T = TypeVar("T")

@@ -438,7 +438,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.Proxy.NodeUrls",
         "proxy_node_urls",
-        Kind("NODE=https://HOST:PORT, separated by semicolons", _node_urls),
+        Kind("NODE=URL with an https URL, separated by semicolons", _node_urls),
         ("proxy-node-urls",),
         "The address of each node at the proxy, by its tag or NodeId. Clients behind the proxy are told these. For a "
         "node that is not listed, they are told the address that they have used.",

@@ -55,6 +55,10 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
     "Documents and writes": (
         Limit("ID_SIZE_BYTES_MAX", "the id of a document", "Use a shorter id."),
         Limit("DOCUMENT_SIZE_BYTES_MAX", "a document", "Split the document."),
+        Limit("SCHEMA_SIZE_BYTES_MAX", "the schema of a collection", "Share repeated parts with `$ref`."),
+        Limit("SCHEMAS_SIZE_MAX", "characters of all schemas of a database", "Remove unused schemas or descriptions."),
+        Limit("SCHEMA_TIME_MS_MAX", "validating large documents", "Simplify the patterns of the schema."),
+        Limit("SCHEMA_MEMORY_BYTES_MAX", "memory for validating large documents", "Split the document."),
         Limit("STRING_SIZE_BYTES_MAX", "a string in a document", "Split the string."),
         Limit("JSON_DEPTH_MAX", "nesting of objects and arrays", "Flatten the document."),
         Limit("OBJECT_PROPERTIES_MAX", "properties of one object", "Use an array, or several documents."),

@@ -18,6 +18,7 @@ CALLS = {
     **dict.fromkeys(("create_datagram_endpoint", "sock_connect", "getaddrinfo", "urlopen"), SOCKETS),
 }
 LOCAL = "pynori/runtime/net/local_sockets.py"  # its sockets lie in a folder
+URIS = "pynori/linq/uris.py"  # takes apart the URIs in documents, to which nothing connects
 INVENTED = "pynori/server/sample/trading_house.py"  # its companies have home pages
 
 
@@ -96,6 +97,6 @@ def test_one_file_knows_addresses_and_one_opens_sockets() -> None:
         for line, text, called in strings_and_calls(ast.parse(source)):
             if name not in (ADDRESSES, INVENTED) and any(f"{scheme}://" in text for scheme in PORTS):
                 wrong.append(f"{name}:{line} writes the scheme of {text!r}: let an Address do it")
-            if CALLS.get(called, name) != name and (name, called) != (LOCAL, "socket"):
+            if CALLS.get(called, name) != name and (name, called) not in ((LOCAL, "socket"), (URIS, "urlsplit")):
                 wrong.append(f"{name}:{line} calls {called}, which {CALLS[called]} does for all")
     assert not wrong, "\n".join(wrong)

@@ -25,10 +25,10 @@ from pynori_core.base import CorruptError, compress, decompress
 from pynori import limits
 from pynori.errors import PynoriError, Unavailable
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from pynori.runtime.net.address import UPGRADE as UPGRADE
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls, dial
 
-UPGRADE = "pynori/1"  # the protocol's name and version, as both sides say it
 PATH = "/cluster/channel"
 KEEP_ALIVE = 0
 COMPRESSED = 1
