@@ -185,6 +185,16 @@ async def conflict(api: Any, count: int = 1) -> None:
     await until(met)
 
 
+def test_the_preview_of_an_import_counts_a_document_in_conflict_as_replaced(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await conflict(api)
+            path = "/databases/copy/import?name=a.csv&dry-run=true&id-field=id&collection=Users"
+            assert (await api.json("POST", path, b"id,n\nusers/1,5\n"))["RowsReplacing"] == 1
+
+    run(main())
+
+
 def test_a_conflict_is_shown_and_ended_by_a_write(run, open_api) -> None:
     """Loading says so; the page of conflicts has both versions; whoever saves ends it."""
 

@@ -126,6 +126,27 @@ def test_a_revert_warns_of_what_no_revision_will_keep(page, database):
         assert ("present" in names) == is_kept
 
 
+def test_a_revert_asks_again_if_a_counter_has_just_changed(page, database):
+    def increment():
+        operations = [{"Type": "Increment", "CounterName": "views", "Delta": 1}]
+        return database.ask("POST", "counters", {"Documents": [{"DocumentId": "c/1", "Operations": operations}]})
+
+    database.ask("POST", "admin/revisions/config", {"Default": {}})
+    database.ask("PUT", "docs?id=c/1", note(Name="old"))
+    increment()
+    page.clock.install()
+    database.open("edit", id="c/1", view="Revisions")
+    page.get_by_role("button", name="Revert").last.click()
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("The present version is kept")
+    page.clock.pause_at(page.evaluate("Date.now()") / 1_000 + 0.5)  # no poll sees the increment
+    page.wait_for_load_state("networkidle")
+    increment()
+    press(dialog, "Revert")
+    expect(dialog.get_by_role("alert")).to_contain_text("these counters have just changed: views")
+    assert increment()["Counters"][0]["TotalValue"] == 3
+
+
 def test_a_retention_that_is_switched_off_deletes_nothing(page, database, tmp_path):
     """The task begins with a policy that is enabled but keeps everything, as the command line creates it."""
     backup = {"Name": "nightly", "FullBackupFrequency": "0 2 * * *", "LocalSettings": {"FolderPath": str(tmp_path)}}

@@ -109,9 +109,13 @@ class Upload:
         return StreamResponse(with_rejected_rows(msgspec.to_builtins(self.counts) | self._summary, self.rejected))
 
     def _stored_collection(self, id: str) -> str | None:
+        """Return the collection of the document that a row with this id replaces, also of one in conflict."""
+        if not is_possible_id(id):
+            return None
         with closing(self._database.snapshot()) as snapshot:
-            stored = snapshot.head(id) if is_possible_id(id) else None
-            return None if stored is None else stored.collection
+            if (stored := snapshot.head(id)) is not None:
+                return stored.collection
+        return next((version.collection for version in self._database.conflicts(id) if version.json), None)
 
     def begun(self) -> None:
         self._summary["File"] = describe(self._reader)

@@ -11,6 +11,7 @@ import { List } from "../../parts/List";
 import { leave, linkWithin } from "../../route";
 import { databasePath } from "../../server";
 import { may } from "../../session";
+import { confirmDiscarding } from "../../unsaved";
 import { mergeVersions, requireJsonObject } from "../documents/stored";
 import { type Difference, differences, valueAt, withValue } from "./choices";
 import { type Version, writerOf } from "./versions";
@@ -93,6 +94,10 @@ export function Merge({ database, id, versions, draft, onDraft }: Props) {
   const seen = draft?.from ?? versions;
   const vectorsOf = (some: Version[]) => some.map((version) => version.vector).toSorted();
   const setText = (changed: string) => onDraft({ text: changed, from: seen });
+  function replaceText(changed: string) {
+    const isOwnWork = text !== proposal.text && !versions.some((version) => version.text === text);
+    if (!isOwnWork || confirmDiscarding()) setText(changed);
+  }
   const path = databasePath(database, "replication/conflicts", { docId: id, changeVector: vectorsOf(seen) });
   const close = () => leave(linkWithin("databases/conflicts"));
   const title = (index: number) => `Version ${index + 1}${versions[index].text ? "" : " (deleted)"}`;
@@ -109,7 +114,7 @@ export function Merge({ database, id, versions, draft, onDraft }: Props) {
               <Moment utc={version.modified} />
             </span>
             {version.text && may("write") && (
-              <button type="button" onClick={() => setText(version.text!)}>
+              <button type="button" onClick={() => replaceText(version.text!)}>
                 Use version {index + 1}
               </button>
             )}

@@ -220,7 +220,7 @@ function Fallback({ database, solver }: { database: string; solver: Solver }) {
             label: "Otherwise the latest version wins",
             type: "checkbox",
             value: rules?.ResolveToLatest ? "true" : "",
-            hint: "Without a rule, a conflict stays open until someone saves the document.",
+            hint: "Without a rule, a conflict stays open until someone saves the document. Saving a rule resolves the open conflicts at once.",
           },
         ]}
         toDefinition={({ node, latest }) => ({ AuthoritativeNode: node || null, ResolveToLatest: Boolean(latest) })}

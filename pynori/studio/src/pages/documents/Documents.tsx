@@ -60,6 +60,18 @@ function Nothing({ database }: { database: string }) {
   );
 }
 
+/** Says that documents in conflict, which may belong to any collection, are not listed. */
+function ConflictNote() {
+  const conflictCount = useContext(KnownCollections)?.CountOfConflicts;
+  if (!conflictCount) return null;
+  return (
+    <p class="note warning">
+      Lists and exports leave out documents in conflict.{" "}
+      <a href={linkWithin("databases/conflicts")}>The database has {counted(conflictCount, "conflict")}</a>.
+    </p>
+  );
+}
+
 /** Says how many documents are shown. `matchCount` is undefined until it is known. */
 function summaryOf({ selection, documentCount }: Exploration, matchCount?: number, isStale?: boolean): string {
   if (!documentCount) return "";
@@ -149,6 +161,7 @@ function Collection(props: Props) {
       {deletion && <BulkOperation id={deletion.OperationId} database={database} label="The deletion" />}
       {!sample && <Pending answer={answer} />}
       {sample?.length === 0 && <Nothing database={database} />}
+      {sample && sample.length > 0 && <ConflictNote />}
       {sample && sample.length > 0 && (
         <Rows
           exploration={exploration}

@@ -1,5 +1,5 @@
 // Reverts a document to a revision, from a dialog that names all that the revert changes.
-import { useMemo } from "preact/hooks";
+import { useMemo, useRef } from "preact/hooks";
 import { dateOf } from "../../format";
 import { type Json, type JsonObject, metadata, parse } from "../../json";
 import { membersOf } from "../../jsonText";
@@ -7,9 +7,10 @@ import { Pending } from "../../parts/basics";
 import { Dialog } from "../../parts/Dialog";
 import { Diff } from "../../parts/Diff";
 import { Form } from "../../parts/Form";
+import { perform } from "../../parts/performing";
 import { useStoredDefinition } from "../../parts/storedDefinition";
 import { go, linkWithin } from "../../route";
-import { databasePath, POLL_MS, post, useAnswer } from "../../server";
+import { type Answer, ask, type Call, databasePath, POLL_MS, post, useAnswer } from "../../server";
 import { type Carried, carriedBy, effectsOfRevert } from "./carried";
 import type { TabProps } from "./Document";
 import type { Stored } from "./editing";
@@ -40,22 +41,25 @@ export function useRevisions(database: string, heads: JsonObject[]) {
   return { answer, versions };
 }
 
+interface Counters {
+  Counters: ({ CounterName: string; TotalValue: Json } | null)[];
+}
+
+const countersCall = (database: string, id: string): Call => ({
+  path: databasePath(database, "counters", { docId: id }),
+  as: "exact",
+});
+
+function carriedWith(stored: Stored, { Counters }: Counters): Carried {
+  const values = Counters.flatMap((counter) => (counter ? [[counter.CounterName, counter.TotalValue]] : []));
+  return carriedBy(stored.head, Object.fromEntries(values));
+}
+
 /** Follows the present version. Its counters are read separately, since an increment does not change the document. */
 export function usePresentVersion({ database, id, stored }: TabProps) {
-  const call = { path: databasePath(database, "counters", { docId: id }), as: "exact" } as const;
-  const answer = useAnswer<{ Counters: ({ CounterName: string; TotalValue: Json } | null)[] }>(
-    stored && call,
-    POLL_MS,
-    stored,
-  );
+  const answer = useAnswer<Counters>(stored && countersCall(database, id), POLL_MS, stored);
   if (!stored) return { answer, version: NO_VERSION };
-  const counters = answer.value?.Counters.flatMap((counter) =>
-    counter ? [[counter.CounterName, counter.TotalValue]] : [],
-  );
-  return {
-    answer,
-    version: counters && { text: stored.text, carried: carriedBy(stored.head, Object.fromEntries(counters)) },
-  };
+  return { answer, version: answer.value && { text: stored.text, carried: carriedWith(stored, answer.value) } };
 }
 
 interface Props extends TabProps {
@@ -104,6 +108,25 @@ export function RevertDialog(props: Props) {
   const { database, id, stored, head, onClose } = props;
   const { answer, versions } = useRevisions(database, [head]);
   const present = usePresentVersion(props);
+  const reportedCounters = useRef<string[]>([]); // a busy counter never stands still
+
+  /** Reads the counters again, because the change vector in the condition does not cover them. */
+  async function send(label: string, call: Call, left: AbortSignal): Promise<Answer<unknown>> {
+    if (!stored) return perform(label, call);
+    const { value, error } = await ask<Counters>({ ...countersCall(database, id), isPartOfChange: true }, left);
+    if (left.aborted) return { error: "Cancelled. Nothing was reverted." };
+    if (!value) return { error };
+    const shown = present.version!.carried.counters;
+    const changed = [...carriedWith(stored, value).counters]
+      .filter(([name, total]) => shown.get(name) !== total && !reportedCounters.current.includes(name))
+      .map(([name]) => name);
+    if (!changed.length) return perform(label, call);
+    reportedCounters.current.push(...changed);
+    return {
+      error: `Nothing was reverted, because these counters have just changed: ${changed.join(", ")}. If you confirm again, their latest increments are lost.`,
+    };
+  }
+
   const title = `Revert ${id} to its revision of ${dateOf(metadata(head, "@last-modified")).toLocaleString()}?`;
   if (!versions || !present.version) {
     return (
@@ -126,6 +149,7 @@ export function RevertDialog(props: Props) {
       <Form
         label="Revert"
         call={post(databasePath(database, "revisions/revert/docs"), body)}
+        send={send}
         ifOutdated="Nothing was reverted, because someone else has just changed the document. Check the differences again."
         done="The document is reverted."
         onDone={() => {

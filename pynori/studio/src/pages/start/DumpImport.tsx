@@ -135,8 +135,8 @@ export function DumpImport({ database, file }: { database: string; file: File })
     <>
       <p class={stored && !imported ? "note warning" : ""}>
         {stored > 0 && !imported && `${database} already has ${counted(stored, "document")}. `}
-        The documents and indexes of the dump replace those of {database} that have the same ids and names. Deletions
-        and settings that the dump has are applied too.
+        The documents, indexes and compare-exchange values of the dump replace those of {database} that have the same
+        ids and names. Deletions and settings that the dump has are applied too.
       </p>
       <Run
         database={database}

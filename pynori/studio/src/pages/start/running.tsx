@@ -30,7 +30,7 @@ export function Run<Result>({ database, callOf, disabled, onResult }: Props<Resu
     const { value, error } = await perform<Result>("Import", callOf(id));
     removeEventListener("beforeunload", hold);
     clearTimeout(timer);
-    setState({ error });
+    setState({ error: error && `${error}\nWhatever the import had stored until then stays in the database.` });
     onResult(value);
   }
   return (
