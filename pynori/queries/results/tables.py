@@ -58,8 +58,10 @@ def _cells_of(result: bytes) -> Cells:
 
 def _add(cells: Cells, column: str, value: bytes) -> None:
     if not value.startswith(b"{"):
+        if column == ID and cells.get(ID) == value:  # a projection of the id
+            return
         free_column, number = column, 1
-        while free_column in cells and column != ID:  # the member "a.b" beside the member "b" of "a"
+        while free_column in cells:  # the member "a.b" beside the member "b" of "a"
             number += 1
             free_column = f"{column} ({number})"
         cells[free_column] = value
