@@ -73,7 +73,7 @@ def store(operations: Operations, collection: str, text: str | None) -> None:
     if text is not None and (operations.configuration(FIELD) or {}).get("Disabled"):
         raise InvalidArgument(
             "schema validation is turned off for this database, so the schema would not be enforced. "
-            "Turn it on in the Studio, or set 'Disabled' to false in the configuration of the schemas."
+            "Turn it on in the Studio, or store the configuration again with its schemas and 'Disabled': false."
         )
     definitions = {} if text is None else {collection: {"Schema": text}}
     operations.configure(FIELD, {VALIDATORS: definitions, "OnlyCollection": collection})

@@ -25,6 +25,7 @@ from pynori.embed.store import open_store
 from pynori.embed.subscriptions import FolderStore
 from pynori.errors import DatabaseInUse, from_engine
 from pynori.indexes.indexes import Indexes
+from pynori.indexes.tables import with_stated_rule
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.assembly import CONFIGURATIONS
 from pynori.parts.runner import Host, TaskRunner
@@ -94,6 +95,7 @@ class OpenFolder:
         wanted = configured.items() if "DatabaseRecord" in options.types else ()
         record = {field: value for field, value in wanted if value and options.has_record_part(option_of(field))}
         static, automatic = self._definitions.index_tables(self.database.name)
+        static = {name: with_stated_rule(stored, {}) for name, stored in static.items()}
         catalog = Catalog(static, automatic, {"DatabaseName": self.database.name, **record} if record else None)
         with closing(self.database.snapshot()) as snapshot:
             yield from export_pieces(

@@ -407,7 +407,8 @@ function cmpxchg(key) {
 function wholeId(id, expected) {
   if (call.new_ids === null || typeof id !== 'string') return id;
   const { number, tag, guid, separator } = call.new_ids;
-  const is_prefix = id.endsWith('/') || (id.endsWith(separator) && !expected);
+  const names_stored = Boolean(expected) || keyOf(id) === keyOf(call.id ?? '');
+  const is_prefix = id.endsWith('/') || (id.endsWith(separator) && !names_stored);
   if (id !== '' && !is_prefix) return id;
   const made = id === '' ? guid.slice(0, -4) + (call.made.length + 0x1000).toString(16).slice(-4)
     : id + String(number + call.made.length).padStart(19, '0') + '-' + tag;

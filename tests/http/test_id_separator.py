@@ -97,6 +97,17 @@ def test_request_with_literal_ids_completes_only_a_slash_and_the_puts_of_scripts
     run(main())
 
 
+def test_a_script_that_puts_its_own_document_keeps_the_id(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await save(api, put("y:"))
+            await api.json("PUT", OWN, COLON, 204)
+            await save(api, patch("y:", "del(id(this)); put(id(this), {'@metadata': {'@collection': 'Others'}})"))
+            assert await ids_from(api, "y:") == ["y:"]
+
+    run(main())
+
+
 @pytest.mark.parametrize(
     ("server_wide", "has_documents", "expected"), [(None, False, "-"), (None, True, "/"), (":", False, ":")]
 )

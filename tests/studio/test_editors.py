@@ -126,6 +126,13 @@ def test_a_revert_warns_of_what_no_revision_will_keep(page, database):
         assert ("present" in names) == is_kept
 
 
+# Marks the requests that follow the submission of a form, so that a test can tell them from earlier polls.
+MARK_AFTER_SUBMIT = """addEventListener("submit", () => {
+    const send = fetch;
+    window.fetch = (url, options) => send(url, {...options, headers: {...options.headers, "submitted": "true"}});
+}, {capture: true, once: true})"""
+
+
 def test_a_revert_asks_again_if_a_counter_has_just_changed(page, database):
     def increment():
         operations = [{"Type": "Increment", "CounterName": "views", "Delta": 1}]
@@ -134,17 +141,22 @@ def test_a_revert_asks_again_if_a_counter_has_just_changed(page, database):
     database.ask("POST", "admin/revisions/config", {"Default": {}})
     database.ask("PUT", "docs?id=c/1", note(Name="old"))
     increment()
-    page.clock.install()
+    unchanged = database.ask("GET", "counters?docId=c/1")
+    page.route(
+        "**/counters?*",
+        lambda route: route.fallback() if "submitted" in route.request.headers else route.fulfill(json=unchanged),
+    )
     database.open("edit", id="c/1", view="Revisions")
     page.get_by_role("button", name="Revert").last.click()
     dialog = page.get_by_role("dialog")
     expect(dialog).to_contain_text("The present version is kept")
-    page.clock.pause_at(page.evaluate("Date.now()") / 1_000 + 0.5)  # no poll sees the increment
-    page.wait_for_load_state("networkidle")
     increment()
+    page.evaluate(MARK_AFTER_SUBMIT)
     press(dialog, "Revert")
     expect(dialog.get_by_role("alert")).to_contain_text("these counters have just changed: views")
     assert increment()["Counters"][0]["TotalValue"] == 3
+    confirm(page, "Revert")
+    assert "@counters" not in database.ask("GET", "docs?id=c/1")["Results"][0]["@metadata"]
 
 
 def test_a_retention_that_is_switched_off_deletes_nothing(page, database, tmp_path):

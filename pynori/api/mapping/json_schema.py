@@ -35,7 +35,9 @@ _TYPES: list[tuple[type | tuple[type, ...], str]] = [
 ]
 _BOUNDS = {"gt": "exclusiveMinimum", "ge": "minimum", "lt": "exclusiveMaximum", "le": "maximum"}
 # Python and JSON Schema give these different meanings, so a pattern with one is left out.
-_PYTHON_PATTERN = re.compile(r"\\[dDsSwWbBAZzNUa0-9<>]|(?<!\\)\{(?!\d+(,\d*)?})|\(\?(?!:)|\[\^?]|\[:|&&|--|~~")
+_PYTHON_PATTERN = re.compile(
+    r"\\[dDsSwWbBAZzNUa0-9<>]|\\[^ -~]|\{,|(?<!\\)\{(?!\d+(,\d*)?})|\(\?(?!:)|\[\^?]|\[:|&&|--|~~"
+)
 _PATTERN_TOKEN = re.compile(r"\\.|\[(?:\\.|[^]\\])*]|.", re.DOTALL)  # an escape, a class or a character
 # Python's `$` also matches before a final line break, and its `.` excludes no other line terminator.
 _PYTHON_TOKENS = {"$": r"\n?$", ".": r"[^\n]"}

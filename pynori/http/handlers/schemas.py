@@ -23,7 +23,7 @@ def get_configuration(request: Request) -> Response:
 async def configure(request: Request) -> Response:
     """Replace the schemas of all collections, or only that of `OnlyCollection`."""
     given = request.json_object()
-    if given and given.keys().isdisjoint((VALIDATORS, "OnlyCollection")):
+    if given and given.get(VALIDATORS) is None and given.get("OnlyCollection") is None:
         raise InvalidArgument(f"the configuration replaces all schemas, so it needs '{VALIDATORS}'")
     checked = await asyncio.to_thread(checked_schemas, given)
     await require_schema_support(request.server.state, checked)

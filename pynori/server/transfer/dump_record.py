@@ -146,9 +146,11 @@ class RecordImport:
         """Leave out a separator that would change the meaning of the ids that the target's clients send."""
         own = self._state.records.shared(self._database).get("Client")
         current, imported = self._state.client_configuration.id_separator(own), client.get(SEPARATOR)
-        if imported in (None, current) or (self._is_empty and current == "/"):
+        is_unset = current == "/" and not (own or {}).get(SEPARATOR)
+        if client.get("Disabled") or imported in (None, current) or (self._is_empty and is_unset):
             return client
-        self._result.leave_out(KIND, f"'{SEPARATOR}' {imported!a}", f"the database already uses {current!a}")
+        why = f"the database already uses {current!a}; change its client configuration if you want the dump's"
+        self._result.leave_out(KIND, f"'{SEPARATOR}' {imported!a}", why)
         return {**client, SEPARATOR: None}
 
     async def _put_settings(self, given: list[dict[str, Any]]) -> None:

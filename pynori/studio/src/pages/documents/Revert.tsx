@@ -149,7 +149,7 @@ export function RevertDialog(props: Props) {
       <Form
         label="Revert"
         call={post(databasePath(database, "revisions/revert/docs"), body)}
-        send={send}
+        send={isOfConflict ? undefined : send}
         ifOutdated="Nothing was reverted, because someone else has just changed the document. Check the differences again."
         done="The document is reverted."
         onDone={() => {
