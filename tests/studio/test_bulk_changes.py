@@ -60,12 +60,6 @@ def test_a_deletion_asks_again_if_one_of_many_documents_has_replaced_another(pag
     expect(dialog.get_by_role("alert")).to_contain_text("Nothing was done")
 
 
-def test_the_query_for_the_first_rows_of_a_listing_finds_those_rows(page, scenario, db):
-    put_notes(scenario, db, notes(*range(10)))  # with one timestamp
-    visit(page, scenario.url(1), "databases/documents", database=db, collection="Notes", limit="2")
-    expect(main(page).get_by_role("code")).to_contain_text("where id() in ('notes/9', 'notes/8')")
-
-
 def test_a_deletion_that_is_cancelled_during_the_recount_is_not_sent(page, scenario, db):
     put_notes(scenario, db, notes(1))
     visit(page, scenario.url(1), "databases/documents", database=db, collection="Notes")

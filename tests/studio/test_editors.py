@@ -126,6 +126,15 @@ def test_a_revert_warns_of_what_no_revision_will_keep(page, database):
         assert ("present" in names) == is_kept
 
 
+def test_a_revert_warns_of_a_revision_that_has_expired(page, database):
+    database.ask("POST", "admin/revisions/config", {"Default": {}})
+    database.ask("PUT", "docs?id=c/1", {"@metadata": {"@collection": "Notes", "@expires": "2020-01-01T00:00:00Z"}})
+    database.ask("PUT", "docs?id=c/1", note())
+    database.open("edit", id="c/1", view="Revisions")
+    page.get_by_role("button", name="Revert").last.click()
+    expect(page.get_by_role("dialog")).to_contain_text("This revision has expired")
+
+
 # Marks the requests that follow the submission of a form, so that a test can tell them from earlier polls.
 MARK_AFTER_SUBMIT = """addEventListener("submit", () => {
     const send = fetch;

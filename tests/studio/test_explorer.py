@@ -393,3 +393,19 @@ def test_exploring_with_a_read_only_certificate(browser: Browser, node: Node) ->
         expect(page.get_by_role("main")).to_contain_text("matching, of")
         assert exported_ids(page) == ids(page).all_inner_texts()
         expect(page.locator(".pencil")).to_have_count(0)
+
+
+def test_the_query_for_the_first_rows_of_a_listing_finds_those_rows(page, scenario, db):
+    put_notes(scenario, db, [(f"notes/{number}", {}) for number in range(10)])  # with one timestamp
+    explore(page, scenario, db, limit="2")
+    expect(page.get_by_role("main").get_by_role("code")).to_contain_text("where id() in ('notes/9', 'notes/8')")
+
+
+def test_a_time_that_is_typed_with_a_space_is_compared_as_a_time(page, scenario, db):
+    put_notes(scenario, db, [(f"notes/{hour}", {"At": f"2025-12-21T{hour}:00:00"}) for hour in (11, 13)])
+    explore(page, scenario, db)
+    press(page, "Add a filter")
+    page.get_by_label("Comparison").select_option(">=")
+    page.get_by_role("textbox", name="Value").fill("2025-12-21 12:00")
+    press(page, "Apply")
+    expect(page.get_by_role("main")).to_contain_text("1 matching, of 2 documents")

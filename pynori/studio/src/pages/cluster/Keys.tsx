@@ -90,7 +90,8 @@ function Change({ entry, listed, listedAt, isDeletion, onClose }: ChangeProps) {
   const isTtlEdited = (values: Values) => values.ttl !== valuesOf(fields).ttl;
   function keepMine() {
     setExpected(listed);
-    if (listed) setLifetime({ ms: listed.ttl_ms, seenAt: listedAt });
+    // A key that is gone may have expired, so the lifetime in the form begins anew.
+    setLifetime(listed ? { ms: listed.ttl_ms, seenAt: listedAt } : { ms: lifetime.ms, seenAt: Date.now() });
   }
   /** Describes the key as a save after "Keep mine" would store it. */
   function describeMine(values: Values): string {

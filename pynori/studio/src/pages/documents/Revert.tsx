@@ -139,6 +139,8 @@ export function RevertDialog(props: Props) {
   const isOfConflict = metadata(head, "@flags").includes("Conflicted");
   const effects = isOfConflict ? [] : effectsOfRevert(present.version.carried, versions[0].carried);
   const movesCollection = stored && collectionOf(stored.head) !== collectionOf(head);
+  const expires = metadata(head, "@expires");
+  const hasExpired = +dateOf(expires) <= Date.now();
   const body = {
     IdToChangeVector: { [id]: vectorOf(head) },
     ExpectedChangeVectors: { [id]: stored ? vectorOf(stored.head) : "" },
@@ -168,6 +170,13 @@ export function RevertDialog(props: Props) {
               <li>{effect}</li>
             ))}
           </ul>
+        )}
+        {expires && (
+          <p class="error">
+            This revision {hasExpired ? "has expired" : "expires"} (@expires: {expires}). Where expiration is turned on,
+            the document is deleted {hasExpired ? "soon after the revert" : "then"}, and no revision keeps its time
+            series. To avoid that, copy the JSON without @expires instead.
+          </p>
         )}
         {movesCollection && (
           <p class="error">

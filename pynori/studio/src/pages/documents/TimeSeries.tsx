@@ -168,7 +168,7 @@ export function TimeSeries(props: TabProps) {
       call={{ path, body: { Name, Deletes: [{ From: null, To: null }] } }}
       done={`The time series ${Name} is deleted.`}
     >
-      <p>Entries that are deleted: {count(NumberOfEntries)}.</p>
+      <p>Entries that are deleted: {count(NumberOfEntries)}, and any that were added since this page was loaded.</p>
     </Action>
   );
   return (
@@ -208,7 +208,7 @@ export function TimeSeries(props: TabProps) {
               name: "time",
               label: "Timestamp",
               type: "datetime-local",
-              hint: "In local time; the default is now. An entry with the same timestamp is replaced.",
+              hint: "In local time; the default is now. An entry with the same timestamp is replaced. In an incremental series (INC:), the values are added to it.",
             },
             { name: "tag", label: "Tag" },
           ]}

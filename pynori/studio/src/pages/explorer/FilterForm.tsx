@@ -7,6 +7,7 @@ import { type Exploration, select } from "./exploration";
 import { Popover } from "./Popover";
 import type { Subject } from "./queries";
 import { type Filter, OPERATORS, type Operator, problemOf, takesValue, withFilter } from "./selection";
+import { holdsTimestamps, TIMESTAMP_HINT, withTimestamp } from "./timestamps";
 import { ValueInput } from "./ValueInput";
 import { jsonOf, type Typed, typedOf, VALUE_TYPES, type ValueType } from "./values";
 
@@ -61,7 +62,7 @@ export function FilterForm({ exploration, anchor, position, onClose, ...initial 
     if (takesValue(operator)) filter.push(hint ? typed.text : (parse(jsonOf(typed)) as Json));
     const problem = problemOf(filter);
     if (problem) throw new Error(problem);
-    return filter;
+    return withTimestamp(subject, filter);
   }
 
   function submit(event: Event) {
@@ -93,6 +94,7 @@ export function FilterForm({ exploration, anchor, position, onClose, ...initial 
           <Field label="Value" hint={hint} value={typed.text} onChange={(text) => setTyped({ ...typed, text })} />
         )}
         {!hint && takesValue(operator) && <ValueInput typed={typed} types={VALUE_TYPES} onChange={setTyped} />}
+        {!hint && takesValue(operator) && holdsTimestamps(subject, choice) && <p class="quiet">{TIMESTAMP_HINT}</p>}
         <Problem error={error} />
         <div class="bar">
           <button type="submit" class="primary">

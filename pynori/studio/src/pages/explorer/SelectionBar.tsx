@@ -13,6 +13,7 @@ import { type Exploration, select } from "./exploration";
 import { FilterText } from "./menus";
 import { ignoredWordsOf, queryByIds, searchedPaths, wholeQuery } from "./queries";
 import { EVERYTHING, needsQuery } from "./selection";
+import { mixedTimesCaveat } from "./timestamps";
 import { sentenceOf } from "./wording";
 
 const LIMITS = [3, 10, 100];
@@ -156,7 +157,8 @@ function QueryLine({ exploration }: { exploration: Exploration }) {
 }
 
 export function SelectionBar({ exploration, onFilterForm, children }: Props) {
-  const { selection } = exploration;
+  const { subject, selection } = exploration;
+  const caveats = new Set(selection.filters.flatMap((filter) => mixedTimesCaveat(subject, filter) ?? []));
   const searched = selection.filters.filter(([, operator]) => operator === "words").map(([, , words]) => words);
   const ignored = ignoredWordsOf([selection.search, ...searched].join(" "));
   return (
@@ -177,6 +179,9 @@ export function SelectionBar({ exploration, onFilterForm, children }: Props) {
       </div>
       {needsQuery(selection) && <Chips exploration={exploration} onFilterForm={onFilterForm} />}
       <QueryLine exploration={exploration} />
+      {[...caveats].map((caveat) => (
+        <p class="note warning">{caveat}</p>
+      ))}
       {ignored.length > 0 && <p class="note">A search cannot find very common English words: {ignored.join(", ")}.</p>}
     </>
   );
