@@ -49,7 +49,7 @@ class ScriptBody(msgspec.Struct):
             raise from_engine(error) from error
         if not is_object:
             raise InvalidArgument("'Values' of a patch must be an object")
-        return PatchScript(self.Script, values)
+        return PatchScript(self.Script, msgspec.json.format(values, indent=-1))  # native steps take no whitespace
 
 
 def raw(document: bytes | None) -> msgspec.Raw:
