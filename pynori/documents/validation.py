@@ -49,6 +49,12 @@ class Schemas:
 
     def validate(self, batch: Batch) -> None:
         """Raise SchemaViolation if a document of the batch does not fit. Blocks unless the batch `is_quick`."""
+        if self._isolated is None:  # the usual case, which needs no list for the child
+            for id, key, json in self.collections.documents(batch):
+                name, schema = self._by_key[key]
+                if violations := schema.violations(json):
+                    raise _refusal(id, name, violations)
+            return
         for key, puts in self._validate_here(batch, math.inf).items():
             results = self._child.validate(self._by_key[key][1].text, [put.json for put in puts])
             self._raise_first(key, puts, results)
