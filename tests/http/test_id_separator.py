@@ -103,7 +103,8 @@ def test_a_script_that_puts_its_own_document_keeps_the_id(run, open_api) -> None
             await save(api, put("y:"))
             await api.json("PUT", OWN, COLON, 204)
             await save(api, patch("y:", "del(id(this)); put(id(this), {'@metadata': {'@collection': 'Others'}})"))
-            assert await ids_from(api, "y:") == ["y:"]
+            (stored,) = (await api.json("GET", DATABASE + "/docs?startsWith=y"))["Results"]
+            assert (stored["@metadata"]["@id"], stored["@metadata"]["@collection"]) == ("y:", "Others")
 
     run(main())
 

@@ -236,6 +236,7 @@ def test_the_configuration_is_checked_and_can_be_disabled(in_shop) -> None:
             await shop.ask("POST", CONFIGURE, wrong, 400)
             await shop.api.json("PUT", "/admin/databases", {"DatabaseName": "new", "SchemaValidation": wrong}, 400)
         await shop.ask("POST", CONFIGURE, {"Disabled": False, "Validators": {}}, 400)
+        await shop.ask("POST", CONFIGURE, {"Disabled": False, "ValidatorsPerCollection": None}, 400)
         for disabled in (configuration(Disabled=True), configuration() | {"Disabled": True}, {}):
             await shop.ask("POST", CONFIGURE, configuration())
             await shop.ask("POST", CONFIGURE, disabled)

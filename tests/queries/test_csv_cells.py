@@ -12,3 +12,8 @@ def test_a_property_named_like_the_id_does_not_replace_it():
     other, same = rows_of([b'{"@id":"%b","@metadata":{"@id":"a/1"}}' % id for id in (b"urn:x", b"a/1")], [])
     assert other == {"@id": b'"a/1"', "@id (2)": b'"urn:x"'}
     assert same == {"@id": b'"a/1"'}
+
+
+def test_a_projection_sets_the_column_of_the_id():
+    (cells,) = rows_of([b'{"@id":7,"@metadata":{"@id":"a/1","@projection":true}}'], [])
+    assert cells == {"@id": b"7", "@metadata.@projection": b"true"}

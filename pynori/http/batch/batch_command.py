@@ -23,6 +23,7 @@ from pynori.documents.patch import PatchScript
 from pynori.documents.requests import Command
 from pynori.errors import BadRequest, InvalidArgument, from_engine
 from pynori.http.batch.proposal import Proposal
+from pynori.limits import SCRIPT_SHORT_INPUT_SIZE_MAX
 
 Step = Command  # what a database prepares
 IDENTITY_SUFFIX = "|"  # of an id that the cluster completes with its next number
@@ -49,7 +50,9 @@ class ScriptBody(msgspec.Struct):
             raise from_engine(error) from error
         if not is_object:
             raise InvalidArgument("'Values' of a patch must be an object")
-        return PatchScript(self.Script, msgspec.json.format(values, indent=-1))  # native steps take no whitespace
+        if len(values) <= SCRIPT_SHORT_INPUT_SIZE_MAX:
+            values = msgspec.json.format(values, indent=-1)  # native steps take no whitespace
+        return PatchScript(self.Script, values)
 
 
 def raw(document: bytes | None) -> msgspec.Raw:

@@ -48,6 +48,8 @@ def _cells_of(result: bytes) -> Cells:
     held = bytes(fields.pop(METADATA, b""))
     metadata = fields_of(held) if held.startswith(b"{") else {}
     cells = {ID: bytes(metadata[ID])} if ID in metadata else {}
+    if ID in fields and ("@projection" in metadata or bytes(fields[ID]) == cells.get(ID)):
+        cells.pop(ID, None)  # the query has asked for this column, or it says the same
     for name, value in fields.items():
         _add(cells, name, bytes(value))
     for name in ("@projection",) if "@projection" in metadata else metadata:
@@ -58,8 +60,6 @@ def _cells_of(result: bytes) -> Cells:
 
 def _add(cells: Cells, column: str, value: bytes) -> None:
     if not value.startswith(b"{"):
-        if column == ID and cells.get(ID) == value:  # a projection of the id
-            return
         free_column, number = column, 1
         while free_column in cells:  # the member "a.b" beside the member "b" of "a"
             number += 1

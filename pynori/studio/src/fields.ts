@@ -4,7 +4,7 @@ import { isNumber, isObject, type Json, type JsonObject } from "./json";
 const FIELDS_MAX = 500;
 const DEPTH_MAX = 6;
 const ITEMS_MAX = 20; // of each array
-const TIMESTAMP = /^\d{4}-(0[1-9]|1[0-2])-[0-3]\d(T\d\d:\d\d:\d\d(\.\d{1,7})?(Z|[+-]\d\d:\d\d)?)?$/;
+const TIMESTAMP = /^\d{4}-(0[1-9]|1[0-2])-[0-3]\d(T([01]\d|2[0-3]):[0-5]\d:[0-5]\d(\.\d{1,7})?(Z|[+-]\d\d:\d\d)?)?$/;
 
 /** Tells whether the server compares a value as a point in time. */
 export const isTimestamp = (value: Json | undefined) => typeof value === "string" && TIMESTAMP.test(value);

@@ -6,7 +6,7 @@ import { mixedTimesCaveat, withTimestamp } from "../src/pages/explorer/timestamp
 
 const subject = subjectOf("Logs", [
   { At: "2025-12-21T09:00:00", Text: "2025-12-21 09:00:00", Mixed: "2025-12-21" },
-  { Mixed: "2025-12-22 09:00:00" },
+  { At: "", Mixed: "2025-12-22 09:00:00" },
 ]);
 
 test("a typed time becomes a timestamp", () => {
@@ -16,6 +16,8 @@ test("a typed time becomes a timestamp", () => {
     [" 2025-12-21 ", "2025-12-21"],
   ])
     assert.deepEqual(withTimestamp(subject, ["At", ">=", typed]), ["At", ">=", expected]);
+  assert.deepEqual(withTimestamp(subject, ["At", "!=", ""]), ["At", "!=", ""]);
+  assert.throws(() => withTimestamp(subject, ["At", "!=", "2025-12-21 24:00"]), /holds timestamps/);
   assert.throws(() => withTimestamp(subject, ["@last-modified", "<", "21.12.2025"]), /holds timestamps/);
 });
 
@@ -25,5 +27,6 @@ test("a field of other strings is compared with the typed text", () => {
 
 test("a range over timestamps and other strings has a warning", () => {
   assert.match(mixedTimesCaveat(subject, ["Mixed", "during", "2025-12"])!, /may miss documents/);
+  assert.match(mixedTimesCaveat(subject, ["Unseen", ">", "2025-12-21 12:00"])!, /wrong ones/);
   assert.equal(mixedTimesCaveat(subject, ["At", ">", "2025-12-21"]), undefined);
 });

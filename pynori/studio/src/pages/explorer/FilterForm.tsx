@@ -94,7 +94,9 @@ export function FilterForm({ exploration, anchor, position, onClose, ...initial 
           <Field label="Value" hint={hint} value={typed.text} onChange={(text) => setTyped({ ...typed, text })} />
         )}
         {!hint && takesValue(operator) && <ValueInput typed={typed} types={VALUE_TYPES} onChange={setTyped} />}
-        {!hint && takesValue(operator) && holdsTimestamps(subject, choice) && <p class="quiet">{TIMESTAMP_HINT}</p>}
+        {!hint && takesValue(operator) && holdsTimestamps(subject, choice || otherPath) && (
+          <p class="quiet">{TIMESTAMP_HINT}</p>
+        )}
         <Problem error={error} />
         <div class="bar">
           <button type="submit" class="primary">

@@ -1,20 +1,26 @@
 // Helps with filters on timestamps. The server compares a string as a point in time only in the forms of ISO 8601.
 import { isTimestamp } from "../../fields";
+import type { Json } from "../../json";
 import type { Subject } from "./queries";
 import type { Filter, Operator } from "./selection";
 
 const RANGES: Operator[] = [">", ">=", "<", "<="];
 const TYPED_TIME = /^(\d{4}-\d\d-\d\d)(?: +|T)(\d\d?):(\d\d)(:\d\d(?:\.\d{1,7})?)? ?(Z|[+-]\d\d:\d\d)?$/i;
+const BEGINS_WITH_DAY = /^\d{4}-\d\d-\d\d/;
 
 export const TIMESTAMP_HINT =
   "Write 2024-03-31 for the midnight that begins that day, or 2024-03-31 14:30. Times are in UTC unless they end in an offset such as +02:00.";
 
-const typesOf = ({ fields }: Subject, path: string) => fields.find((field) => field.path === path)?.types;
+const sampledValues = ({ fields }: Subject, path: string) => fields.find((field) => field.path === path)?.values ?? [];
 
-/** Tells whether the newest documents have timestamps in a field, and no other strings. */
+/** Tells whether a value spells a date in a form that the server takes for plain text. */
+const isTextDate = (value: Json | undefined) =>
+  typeof value === "string" && BEGINS_WITH_DAY.test(value) && !isTimestamp(value);
+
+/** Tells whether the newest documents have timestamps in a field, and no dates in another form. */
 export function holdsTimestamps(subject: Subject, path: string): boolean {
-  const types = typesOf(subject, path);
-  return path === "@last-modified" || Boolean(types?.has("timestamp") && !types.has("string"));
+  const values = sampledValues(subject, path);
+  return path === "@last-modified" || (values.some(isTimestamp) && !values.some(isTextDate));
 }
 
 /** Returns the filter with a typed time in the server's form. Throws an Error if it would compare timestamps as text. */
@@ -27,14 +33,19 @@ export function withTimestamp(subject: Subject, filter: Filter): Filter {
   const [, day, hour = "", minute, seconds = ":00", zone = ""] = TYPED_TIME.exec(value.trim()) ?? [];
   const timestamp = day ? `${day}T${hour.padStart(2, "0")}:${minute}${seconds}${zone.toUpperCase()}` : value.trim();
   if (isTimestamp(timestamp)) return [path, operator, timestamp];
-  if (isRange) throw new Error(`${path} holds timestamps, and '${value}' is not one.`);
-  return filter;
+  const meansDate = isRange || (/^\d/.test(value) && !sampledValues(subject, path).includes(value));
+  if (!meansDate) return filter; // such as "" or "n/a"
+  throw new Error(
+    `${path} holds timestamps, and '${value}' is not one. For a month or a year, choose "is in the period".`,
+  );
 }
 
-/** Returns a warning if a filter compares a field that has both timestamps and other strings. */
-export function mixedTimesCaveat(subject: Subject, [path, operator]: Filter): string | undefined {
-  const types = typesOf(subject, path);
-  const comparesOrder = operator === "during" || RANGES.includes(operator);
-  if (!comparesOrder || !types?.has("timestamp") || !types.has("string")) return undefined;
-  return `${path} has timestamps and other strings, so this filter may miss documents. A date such as "2024-03-31 14:30", without a T and seconds, is not a timestamp.`;
+/** Returns a warning if a range may compare some dates as text and others as points in time. */
+export function mixedTimesCaveat(subject: Subject, [path, operator, bound]: Filter): string | undefined {
+  if (operator !== "during" && !RANGES.includes(operator)) return undefined;
+  const values = sampledValues(subject, path);
+  const hasTextDates = values.some(isTextDate);
+  const isDoubtful = hasTextDates ? values.some(isTimestamp) : operator !== "during" && isTextDate(bound);
+  if (!isDoubtful) return undefined;
+  return `The filter on ${path} may miss documents or include wrong ones. A date such as "2024-03-31 14:30", without a T and seconds, is compared as text and not as a timestamp.`;
 }
