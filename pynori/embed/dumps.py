@@ -95,8 +95,8 @@ class OpenFolder:
         wanted = configured.items() if "DatabaseRecord" in options.types else ()
         record = {field: value for field, value in wanted if value and options.has_record_part(option_of(field))}
         static, automatic = self._definitions.index_tables(self.database.name)
-        static = {name: with_stated_rule(stored, {}) for name, stored in static.items()}
-        catalog = Catalog(static, automatic, {"DatabaseName": self.database.name, **record} if record else None)
+        indexes = {name: with_stated_rule(stored, {}) for name, stored in static.items()}
+        catalog = Catalog(indexes, automatic, {"DatabaseName": self.database.name, **record} if record else None)
         with closing(self.database.snapshot()) as snapshot:
             yield from export_pieces(
                 self.database, snapshot, replace(catalog, subscriptions=subscriptions), options, result

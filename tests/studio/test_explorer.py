@@ -409,3 +409,25 @@ def test_a_time_that_is_typed_with_a_space_is_compared_as_a_time(page, scenario,
     page.get_by_role("textbox", name="Value").fill("2025-12-21 12:00")
     press(page, "Apply")
     expect(page.get_by_role("main")).to_contain_text("1 matching, of 2 documents")
+
+
+def test_an_edit_never_reaches_another_item_of_an_array(page, scenario, db):
+    def store(*products):
+        put_notes(scenario, db, [("n", {"Lines": [{"Product": product, "Count": 1} for product in products]})])
+
+    store("A", "B", "C")
+    explore(page, scenario, db, show="n")
+    pencil = page.get_by_role("button", name="Edit Lines[1].Count")
+    expect(pencil).to_be_attached()
+    page.route("**/queries/page", lambda route: None)  # the panel stays as it is
+    pencil.dispatch_event("click")
+    value_field(page).fill("7")
+    store("B", "C")
+    press(page, "Save")
+    expect(page.get_by_role("alert")).to_contain_text("may now hold another item")
+    expect(page.get_by_role("button", name="Replace their value")).to_have_count(0)
+    press(page, "Cancel")
+    pencil.dispatch_event("click")
+    expect(page.get_by_role("alert")).to_contain_text("may now hold another item")
+    expect(page.get_by_role("button", name="Save")).to_be_disabled()
+    assert [line["Count"] for line in scenario.field(1, db, "n", "Lines")] == [1, 1]

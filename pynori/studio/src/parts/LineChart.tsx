@@ -12,6 +12,8 @@ export interface ChartProps {
   /** Ascending; milliseconds since 1970 unless `xLabel` is given. */
   x: number[];
   xLabel?: string;
+  /** Shows times in UTC instead of the browser's time zone. */
+  isUtc?: boolean;
   series: { label: string; values: (number | null)[] }[];
   format?: (value: number) => string;
   height?: number;
@@ -24,8 +26,7 @@ export interface ChartProps {
 const plain = (value: number) => value.toLocaleString("en", { maximumSignificantDigits: 7 });
 
 /** Labels a tick of the time axis as precisely as the step between ticks requires. Midnight shows its date. */
-function tickText(ms: number, stepMs: number): string {
-  const date = new Date(ms);
+function tickText(date: Date, stepMs: number): string {
   if (stepMs >= 28 * 864e5) return date.toLocaleDateString(undefined, { month: "short", year: "numeric" });
   if (stepMs >= 864e5 || date.toTimeString().startsWith("00:00:00"))
     return date.toLocaleDateString(undefined, { month: "short", day: "numeric" });
@@ -42,6 +43,7 @@ export function LineChart({
   label,
   x,
   xLabel,
+  isUtc,
   series,
   format = plain,
   height = 180,
@@ -57,11 +59,13 @@ export function LineChart({
     const element = host.current!;
     const lines = { stroke: "#8883", width: 1 };
     const axis = { stroke: () => getComputedStyle(element).color, grid: lines, ticks: lines };
+    const shownDate = (ms: number) => (isUtc ? Plot.tzDate(new Date(ms), "Etc/UTC") : new Date(ms));
     const chart = new Plot(
       {
         width: element.clientWidth,
         height,
         ms: 1,
+        tzDate: shownDate,
         scales: {
           x: { time: !xLabel },
           y: fromZero ? { range: (_, least, most) => [Math.min(0, least), most > 0 ? most * 1.08 : 1] } : {},
@@ -81,12 +85,14 @@ export function LineChart({
             ...axis,
             size: 32,
             space: 80,
-            ...(!xLabel && { values: (_, ticks, _axis, _space, step) => ticks.map((tick) => tickText(tick, step)) }),
+            ...(!xLabel && {
+              values: (_, ticks, _axis, _space, step) => ticks.map((tick) => tickText(shownDate(tick), step)),
+            }),
           },
           { ...axis, size: 68, values: (_, ticks) => ticks.map((tick) => format(tick)) },
         ],
         series: [
-          { label: xLabel ?? "Time" },
+          { label: xLabel ?? (isUtc ? "Time (UTC)" : "Time") },
           ...series.map(
             (line, index): Plot.Series => ({
               label: line.label,

@@ -120,11 +120,11 @@ export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdi
   const view = chosenTab(VIEWS);
   const shownId = route.value.given.show;
 
-  function editorOf({ id, steps, anchor }: Target) {
+  function editorOf({ id, steps, shown, anchor }: Target) {
     if (!steps || !may("write")) return undefined;
     return () => {
       closeMenu();
-      onEdit({ id, steps, anchor });
+      onEdit({ id, steps, shown, anchor });
     };
   }
 
@@ -146,7 +146,7 @@ export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdi
       const steps = isField ? cellSteps(row, title, new Set(models.flatMap(Object.keys))) : undefined;
       const path = canQuery(subject, title) ? title : undefined;
       if (shownId && action !== "preview") replace(linkWith({ show: id })); // an open panel follows the user
-      onTarget(action, { id, path, steps, value: of(row), isShortened: isShortened(row), anchor, index });
+      onTarget(action, { id, path, steps, value: of(row), shown: row, isShortened: isShortened(row), anchor, index });
     },
   };
 

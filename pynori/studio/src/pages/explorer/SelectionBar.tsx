@@ -14,7 +14,7 @@ import { FilterText } from "./menus";
 import { ignoredWordsOf, queryByIds, searchedPaths, wholeQuery } from "./queries";
 import { EVERYTHING, needsQuery } from "./selection";
 import { mixedTimesCaveat } from "./timestamps";
-import { sentenceOf } from "./wording";
+import { sentenceOf, speltNumberCaveat } from "./wording";
 
 const LIMITS = [3, 10, 100];
 const NAMED_IDS_MAX = 100;
@@ -158,7 +158,9 @@ function QueryLine({ exploration }: { exploration: Exploration }) {
 
 export function SelectionBar({ exploration, onFilterForm, children }: Props) {
   const { subject, selection } = exploration;
-  const caveats = new Set(selection.filters.flatMap((filter) => mixedTimesCaveat(subject, filter) ?? []));
+  const caveats = new Set(
+    selection.filters.flatMap((filter) => mixedTimesCaveat(subject, filter) ?? speltNumberCaveat(filter) ?? []),
+  );
   const searched = selection.filters.filter(([, operator]) => operator === "words").map(([, , words]) => words);
   const ignored = ignoredWordsOf([selection.search, ...searched].join(" "));
   return (

@@ -128,7 +128,7 @@ export function SidePanel({ exploration: { database, subject }, id, onTarget }: 
     const collection = metadata(document!, "@collection").toLowerCase();
     const isInTable = !subject.collection || collection === subject.collection.toLowerCase();
     const path = isInTable && steps.every((step) => isNameable(`${step}`)) ? fieldPathOf(steps) : undefined;
-    onTarget(action, { id, path, steps, value, isShortened: isShortened(document!), anchor });
+    onTarget(action, { id, path, steps, value, shown: document!, isShortened: isShortened(document!), anchor });
   }
 
   return (

@@ -2,7 +2,7 @@
 // it belongs to the document's id, so it stays when the rows move.
 
 import { useEffect, useRef, useState } from "preact/hooks";
-import { type Json, parse } from "../../json";
+import { type Json, type JsonObject, metadata, parse, stringify } from "../../json";
 import { Problem } from "../../parts/basics";
 import { Frozen } from "../../parts/Frozen";
 import { announceFailure, perform } from "../../parts/performing";
@@ -28,6 +28,8 @@ const SURVIVED_ARGUMENTS = [...SELECTION_ARGUMENTS, "start", "columns", "view", 
 const SAVE_ATTEMPTS_MAX = 5; // while others keep changing other fields
 const CONCURRENCY_STATUS = 409;
 const ONE_LINE_LENGTH_MAX = 60;
+const ARRAY_CHANGED =
+  "Someone else has changed the array with this value, so its position may now hold another item. Cancel, and choose the value again.";
 
 /** Returns the stored text of a document, or throws an Error. */
 async function readDocument(database: string, id: string): Promise<string> {
@@ -61,13 +63,24 @@ async function saveValue(database: string, id: string, steps: Steps, json: strin
   throw new Error("The document is changing too quickly. Try again.");
 }
 
+const isInArray = (steps: Steps) => steps.some((step) => typeof step === "number");
+
+/** Tells whether a position in an array means the same item in the stored document as in the one on the screen. */
+function isSameItem(stored: string, shown: JsonObject, steps: Steps): boolean {
+  if (!isInArray(steps)) return true;
+  const isSameVersion =
+    textAt(stored, ["@metadata", "@change-vector"]) === stringify(metadata(shown, "@change-vector"));
+  const [storedArray, shownArray] = [stored, stringify(shown)].map((text) => guardedText(text, steps) ?? "null");
+  return isSameVersion || stringify(parse(storedArray) as Json) === shownArray;
+}
+
 function OvertakenNotice({ theirs, steps }: { theirs: string; steps: Steps }) {
   const json = textAt(theirs, steps);
-  const isInArray = steps.some((step) => typeof step === "number");
+  if (isInArray(steps)) return <Problem error={`Nothing was saved. ${ARRAY_CHANGED}`} />;
   return (
     <p class="error" role="alert">
-      Nothing was saved, because someone else has changed {isInArray ? "the array with this value" : "this value"}. It
-      is now {json === undefined ? "missing" : <Value value={parse(json) as Json} />}.
+      Nothing was saved, because someone else has changed this value. It is now{" "}
+      {json === undefined ? "missing" : <Value value={parse(json) as Json} />}.
     </p>
   );
 }
@@ -75,6 +88,8 @@ function OvertakenNotice({ theirs, steps }: { theirs: string; steps: Steps }) {
 export interface Edit {
   id: string;
   steps: Steps;
+  /** The document as it was on the screen. */
+  shown: JsonObject;
   anchor: HTMLElement;
 }
 
@@ -85,7 +100,7 @@ interface Props extends Edit {
   onClose: () => void;
 }
 
-export function ValueEditor({ database, id, steps, anchor, hasChanges, onClose }: Props) {
+export function ValueEditor({ database, id, steps, shown, anchor, hasChanges, onClose }: Props) {
   const [base, setBase] = useState<{ text: string; typed: Typed }>();
   const [draft, setDraft] = useState<Typed>();
   const [state, setState] = useState<{ isBusy?: boolean; error?: string; theirs?: string }>({});
@@ -96,7 +111,10 @@ export function ValueEditor({ database, id, steps, anchor, hasChanges, onClose }
   useUnsaved(isEdited, SURVIVED_ARGUMENTS);
   useEffect(() => {
     readDocument(database, id).then(
-      (text) => setBase({ text, typed: typedOf(textAt(text, steps) ?? '""') }),
+      (text) => {
+        if (isSameItem(text, shown, steps)) setBase({ text, typed: typedOf(textAt(text, steps) ?? '""') });
+        else setState({ error: ARRAY_CHANGED });
+      },
       (error: Error) => setState({ error: error.message }),
     );
   }, []);
@@ -155,12 +173,12 @@ export function ValueEditor({ database, id, steps, anchor, hasChanges, onClose }
         {state.theirs && <OvertakenNotice theirs={state.theirs} steps={steps} />}
         <Problem error={state.error} />
         <div class="bar">
-          {state.theirs ? (
+          {state.theirs && !isInArray(steps) ? (
             <button type="button" class="danger" aria-busy={state.isBusy} onClick={save}>
               Replace their value
             </button>
           ) : (
-            <button type="submit" class="primary" disabled={!base} aria-busy={state.isBusy}>
+            <button type="submit" class="primary" disabled={!base || Boolean(state.theirs)} aria-busy={state.isBusy}>
               Save
             </button>
           )}

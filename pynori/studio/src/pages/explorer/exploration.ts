@@ -1,6 +1,6 @@
 // The state that the parts of the explorer share, and the requests for its rows.
 import { useEffect, useRef, useState } from "preact/hooks";
-import type { Json } from "../../json";
+import type { Json, JsonObject } from "../../json";
 import { go, linkWith } from "../../route";
 import { ask, type Call, databasePath, refresh, useAnswer } from "../../server";
 import { recall } from "../../session";
@@ -31,6 +31,8 @@ export interface Target {
   /** The way to the value, if it can be edited. */
   steps?: Steps;
   value: Json | undefined;
+  /** The document as it was on the screen. */
+  shown: JsonObject;
   isShortened: boolean;
   anchor: HTMLElement;
   /** The position of the row in the table. */

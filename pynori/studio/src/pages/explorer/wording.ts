@@ -25,11 +25,18 @@ function isRoundedInOrder(value: Json): boolean {
   return value.text.replace(/e.*|\D/gi, "").replace(/^0+|0+$/g, "").length > 17;
 }
 
+const isSpeltNumber = (value: Json | undefined) => typeof value === "string" && /^-?\d+(\.\d+)?$/.test(value);
+
+/** Returns a warning if a filter compares the order of strings that look like numbers. */
+export const speltNumberCaveat = ([path, operator, value]: Filter) =>
+  operator in TIME_WORDS && isSpeltNumber(value)
+    ? `${path} is compared as a string, so "10" is less than "9".`
+    : undefined;
+
 /** Returns sentences about the ways in which the server's order of these values may surprise. */
 export function orderCaveats(values: (Json | undefined)[]): string[] {
   const scalars = values.flatMap(scalarsOf).filter((value) => value !== null);
   const isLong = (value: Json) => typeof value === "string" && new TextEncoder().encode(value).length > SORTED_BYTES;
-  const isSpeltNumber = (value: Json) => typeof value === "string" && /^-?\d+(\.\d+)?$/.test(value);
   const caveats = [
     new Set(scalars.map(typeOf)).size > 1 &&
       "This field has values of several types. They ascend as booleans, numbers, strings, timestamps.",

@@ -11,6 +11,9 @@ const BARS_MAX = 200;
 
 const numberOf = (value: Json | undefined) => (isNumber(value) ? Number(`${value}`) : null);
 
+const barText = (value: number) =>
+  value.toLocaleString("en", Math.abs(value) < 1 ? { maximumSignificantDigits: 3 } : undefined);
+
 /** Draws a horizontal bar for each value, scaled to the largest one. */
 export function Bars({ label, bars }: { label: string; bars: { name: string; value: number; text?: string }[] }) {
   const most = Math.max(Number.MIN_VALUE, ...bars.map((bar) => Math.abs(bar.value)));
@@ -22,7 +25,7 @@ export function Bars({ label, bars }: { label: string; bars: { name: string; val
           <span>
             <span class={value < 0 ? "negative" : ""} style={{ width: `${(100 * Math.abs(value)) / most}%` }} />
           </span>
-          <span class="number">{text ?? value.toLocaleString("en")}</span>
+          <span class="number">{text ?? barText(value)}</span>
         </>
       ))}
     </section>
@@ -116,6 +119,7 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
             x={timed.map((point) => point.time)}
             series={[{ label: y, values: timed.map((point) => point.value) }]}
             height={260}
+            isUtc
           />
         </div>
       ) : (
