@@ -12,4 +12,4 @@ def test_days_are_not_moved_by_the_time_zone_of_the_browser(browser, scenario, d
         run_query(page, "from Notes select Day, Sum")
         click(page, "Chart")
         page.locator(".u-over").hover(position={"x": 5, "y": 50})
-        expect(page.locator(".u-legend")).to_contain_text("2024-03-01 12:00am")
+        expect(page.locator(".u-legend")).to_contain_text("2024-03-01 00:00:00")

@@ -25,14 +25,18 @@ export interface ChartProps {
 
 const plain = (value: number) => value.toLocaleString("en", { maximumSignificantDigits: 7 });
 
+const utcText = (ms: number) => new Date(ms).toISOString().slice(0, 19).replace("T", " ");
+
 /** Labels a tick of the time axis as precisely as the step between ticks requires. Midnight shows its date. */
-function tickText(date: Date, stepMs: number): string {
-  if (stepMs >= 28 * 864e5) return date.toLocaleDateString(undefined, { month: "short", year: "numeric" });
-  if (stepMs >= 864e5 || date.toTimeString().startsWith("00:00:00"))
-    return date.toLocaleDateString(undefined, { month: "short", day: "numeric" });
+function tickText(ms: number, stepMs: number, isUtc?: boolean): string {
+  const date = new Date(ms);
+  const timeZone = isUtc ? "UTC" : undefined;
+  const time = isUtc ? date.toISOString().slice(11) : date.toTimeString();
+  if (stepMs >= 28 * 864e5) return date.toLocaleDateString(undefined, { month: "short", year: "numeric", timeZone });
+  if (stepMs >= 864e5 || time.startsWith("00:00:00"))
+    return date.toLocaleDateString(undefined, { month: "short", day: "numeric", timeZone });
   return (
-    date.toTimeString().slice(0, stepMs < 60_000 ? 8 : 5) +
-    (stepMs < 1_000 ? `.${`${date.getMilliseconds()}`.padStart(3, "0")}` : "")
+    time.slice(0, stepMs < 60_000 ? 8 : 5) + (stepMs < 1_000 ? `.${`${date.getMilliseconds()}`.padStart(3, "0")}` : "")
   );
 }
 
@@ -86,13 +90,15 @@ export function LineChart({
             size: 32,
             space: 80,
             ...(!xLabel && {
-              values: (_, ticks, _axis, _space, step) => ticks.map((tick) => tickText(shownDate(tick), step)),
+              values: (_, ticks, _axis, _space, step) => ticks.map((tick) => tickText(tick, step, isUtc)),
             }),
           },
           { ...axis, size: 68, values: (_, ticks) => ticks.map((tick) => format(tick)) },
         ],
         series: [
-          { label: xLabel ?? (isUtc ? "Time (UTC)" : "Time") },
+          isUtc
+            ? { label: "Time (UTC)", value: (_, ms) => (ms == null ? "–" : utcText(ms)) }
+            : { label: xLabel ?? "Time" },
           ...series.map(
             (line, index): Plot.Series => ({
               label: line.label,

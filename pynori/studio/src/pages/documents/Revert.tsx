@@ -183,7 +183,7 @@ export function RevertDialog(props: Props) {
             The revision belongs to another collection, so the document is deleted first, with its time series.
           </p>
         )}
-        {!stored && (
+        {!stored && !isOfConflict && (
           <p>Counters get the values of this revision, and the time series of a deleted document do not come back.</p>
         )}
         {stored && <Outlook {...props} stored={stored} carried={present.version.carried} />}

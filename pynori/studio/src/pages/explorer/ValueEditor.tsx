@@ -29,7 +29,7 @@ const SAVE_ATTEMPTS_MAX = 5; // while others keep changing other fields
 const CONCURRENCY_STATUS = 409;
 const ONE_LINE_LENGTH_MAX = 60;
 const ARRAY_CHANGED =
-  "Someone else has changed the array with this value, so its position may now hold another item. Cancel, and choose the value again.";
+  "The array has changed since it was shown, so this position may now hold another item. Cancel, and choose the value again.";
 
 /** Returns the stored text of a document, or throws an Error. */
 async function readDocument(database: string, id: string): Promise<string> {

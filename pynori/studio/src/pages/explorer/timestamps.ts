@@ -44,8 +44,9 @@ export function withTimestamp(subject: Subject, filter: Filter): Filter {
 export function mixedTimesCaveat(subject: Subject, [path, operator, bound]: Filter): string | undefined {
   if (operator !== "during" && !RANGES.includes(operator)) return undefined;
   const values = sampledValues(subject, path);
-  const hasTextDates = values.some(isTextDate);
-  const isDoubtful = hasTextDates ? values.some(isTimestamp) : operator !== "during" && isTextDate(bound);
-  if (!isDoubtful) return undefined;
-  return `The filter on ${path} may miss documents or include wrong ones. A date such as "2024-03-31 14:30", without a T and seconds, is compared as text and not as a timestamp.`;
+  const mayBeOtherDate = (value: Json) => typeof value === "string" && /\d/.test(value) && !isTimestamp(value);
+  const isMixed = values.some(isTimestamp) && values.some(mayBeOtherDate);
+  const hasDoubtfulBound = operator !== "during" && isTextDate(bound) && !values.some(isTextDate);
+  if (!isMixed && !hasDoubtfulBound) return undefined;
+  return `The filter on ${path} may miss documents or include wrong ones. Only the forms 2024-03-31 and 2024-03-31T14:30:00 are timestamps; other dates are text.`;
 }

@@ -30,7 +30,7 @@ const isSpeltNumber = (value: Json | undefined) => typeof value === "string" && 
 /** Returns a warning if a filter compares the order of strings that look like numbers. */
 export const speltNumberCaveat = ([path, operator, value]: Filter) =>
   operator in TIME_WORDS && isSpeltNumber(value)
-    ? `${path} is compared as a string, so "10" is less than "9".`
+    ? `${path} is compared as a string, so "10" is less than "9", and numbers do not match.`
     : undefined;
 
 /** Returns sentences about the ways in which the server's order of these values may surprise. */
