@@ -1,8 +1,8 @@
 // Lists the fields of a sample of documents, for the schema view, the choice of columns and the completion of queries.
 import { isNumber, isObject, type Json, type JsonObject } from "./json";
 
-const FIELDS_MAX = 500;
-const DEPTH_MAX = 6;
+export const FIELDS_MAX = 500;
+export const DEPTH_MAX = 6;
 const ITEMS_MAX = 20; // of each array
 const TIMESTAMP = /^\d{4}-(0[1-9]|1[0-2])-[0-3]\d(T([01]\d|2[0-3]):[0-5]\d:[0-5]\d(\.\d{1,7})?(Z|[+-]\d\d:\d\d)?)?$/;
 
@@ -28,7 +28,7 @@ export function typeOf(value: Json): string {
 }
 
 /** Summarizes every field of the documents. Nested fields have paths such as Address.City and Lines[].Product. */
-export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldSummary[] {
+export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX, itemsMax = ITEMS_MAX): FieldSummary[] {
   const factsByPath = new Map<string, FieldSummary>();
   function visit(document: JsonObject, path: string, value: Json, depth: number) {
     if (depth > depthMax || (factsByPath.size >= FIELDS_MAX && !factsByPath.has(path))) return;
@@ -37,7 +37,7 @@ export function fieldsOf(documents: JsonObject[], depthMax = DEPTH_MAX): FieldSu
     facts.holders.add(document);
     facts.types.set(typeOf(value), (facts.types.get(typeOf(value)) ?? 0) + 1);
     if (Array.isArray(value)) {
-      for (const item of value.slice(0, ITEMS_MAX)) visit(document, `${path}[]`, item, depth + 1);
+      for (const item of value.slice(0, itemsMax)) visit(document, `${path}[]`, item, depth + 1);
     } else if (isObject(value)) {
       for (const [name, inner] of Object.entries(value)) visit(document, `${path}.${name}`, inner, depth + 1);
     } else if (value !== null) {

@@ -1,6 +1,6 @@
 // What the documents of a collection look like: each field with its types, its share and its values.
 import { useMemo } from "preact/hooks";
-import { type FieldSummary, fieldsOf } from "../../fields";
+import { DEPTH_MAX, FIELDS_MAX, type FieldSummary, fieldsOf } from "../../fields";
 import { counted } from "../../format";
 import { compareNumbers, isNumber, type JsonObject } from "../../json";
 import { Pending } from "../../parts/basics";
@@ -42,12 +42,13 @@ function types(field: FieldSummary): string {
 export function Schema({ pageCall, size, noun }: { pageCall: PageCall; size: number; noun: string }) {
   const answer = useAnswer<{ Results: JsonObject[] }>(pageCall(0, Math.min(size, SAMPLE_SIZE)));
   const rows = answer.value?.Results;
-  const fields = useMemo(() => fieldsOf(rows ?? []), [rows]);
+  const fields = useMemo(() => fieldsOf(rows ?? [], DEPTH_MAX, Infinity), [rows]);
   if (!rows) return <Pending answer={answer} />;
   return (
     <>
       <p class="quiet">
-        The fields of the {counted(rows.length, noun)}.
+        The fields of the {counted(rows.length, noun)}, down to {DEPTH_MAX} levels.
+        {fields.length >= FIELDS_MAX && ` Only the first ${FIELDS_MAX} fields are listed.`}
         {rows.some(isShortened) && " Of large documents, only the beginning was read."}
       </p>
       <List

@@ -1,10 +1,11 @@
 // Results as points on a map. The countries come with the Studio (Natural Earth), so no tile is fetched from elsewhere.
 import { useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import world from "world-atlas/countries-110m.json";
-import { counted } from "../../format";
+import { count, counted } from "../../format";
 import { isNumber, isObject, type Json, type JsonObject, metadata, stringify } from "../../json";
 import { documentLink, Empty } from "../../parts/basics";
 
+const POINTS_MAX = 5_000;
 const MARGIN = 30; // pixels
 const SCALE_MIN = 0.8; // pixels for a degree
 const SCALE_MAX = 2_000_000;
@@ -14,8 +15,8 @@ const POINT = /^\s*POINT\s*\(\s*(\S+)\s+([^\s)]+)/i;
 
 type Location = [longitude: number, latitude: number];
 
-/** The first location within a value: a latitude beside a longitude, or a point in GeoJSON or WKT. */
-function locationOf(value: Json): Location | undefined {
+/** Returns the locations within a value: each latitude beside a longitude, and each point in GeoJSON or WKT. */
+function locationsOf(value: Json): Location[] {
   let pair: (Json | undefined)[] = typeof value === "string" ? (POINT.exec(value)?.slice(1) ?? []) : [];
   if (isObject(value)) {
     const named = (name: RegExp) => Object.entries(value).find(([key]) => name.test(key))?.[1];
@@ -27,8 +28,10 @@ function locationOf(value: Json): Location | undefined {
   const [longitude, latitude] = [0, 1].map((index) =>
     isNumber(pair[index]) || (pair[index] && typeof pair[index] === "string") ? Number(`${pair[index]}`) : NaN,
   );
-  if (Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180) return [longitude, latitude];
-  return isObject(value) || Array.isArray(value) ? Object.values(value).map(locationOf).find(Boolean) : undefined;
+  const own: Location[] = Math.abs(latitude) <= 90 && Math.abs(longitude) <= 180 ? [[longitude, latitude]] : [];
+  if (!isObject(value) && !Array.isArray(value)) return own;
+  const inner = Object.entries(value).filter(([name]) => name !== "@metadata");
+  return [...own, ...inner.flatMap(([, item]) => locationsOf(item))];
 }
 
 /**
@@ -193,9 +196,17 @@ function Points({ points }: { points: { at: Location; row: JsonObject }[] }) {
 
 /** Shows a map of those results that have a location. */
 export function ResultMap({ results }: { results: JsonObject[] }) {
-  const points = results.flatMap((row) => [locationOf(row)].flatMap((at) => (at ? [{ at, row }] : [])));
+  const points = results.flatMap((row) => locationsOf(row).map((at) => ({ at, row })));
+  const unlocatedCount = results.length - new Set(points.map(({ row }) => row)).size;
   return points.length ? (
-    <Points points={points} />
+    <>
+      <p class="quiet">
+        {counted(points.length, "location")} in the {counted(results.length, "result")} of this page.
+        {unlocatedCount > 0 && ` Without a valid location: ${count(unlocatedCount)}.`}
+        {points.length > POINTS_MAX && ` The first ${count(POINTS_MAX)} are drawn.`}
+      </p>
+      <Points points={points.slice(0, POINTS_MAX)} />
+    </>
   ) : (
     <Empty title="No result has a location">
       <p>The map shows objects with a Latitude and a Longitude, and points in GeoJSON or WKT.</p>

@@ -1,6 +1,6 @@
 // Draws the results of a query as a bar chart or a line chart.
 import { fieldsOf } from "../../fields";
-import { dateOf } from "../../format";
+import { counted, dateOf } from "../../format";
 import { isNumber, isObject, type Json, type JsonObject, metadata, valueAt } from "../../json";
 import { Empty } from "../../parts/basics";
 import { Field } from "../../parts/Field";
@@ -110,8 +110,19 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
       <div class="bar">
         <Field label="Value" value={y} options={numbers} onChange={(to) => replace(linkWith({ y: to }))} />
         <Field label="By" value={x} options={[...new Set(labels)]} onChange={(to) => replace(linkWith({ x: to }))} />
-        {!times.includes(x) && points.length > BARS_MAX && <span class="quiet">The first {BARS_MAX} rows</span>}
+        <span class="quiet">
+          From the {counted(results.length, "result")} of this page.
+          {!times.includes(x) && points.length > BARS_MAX && ` The first ${BARS_MAX} rows are drawn.`}
+          {times.includes(x) &&
+            timed.length < points.length &&
+            ` Rows without a timestamp: ${points.length - timed.length}.`}
+        </span>
       </div>
+      {times.includes(x) && rows.length > results.length && results.length > 1 && (
+        <p class="note warning">
+          One line joins the time series of all these results. Query one document to see its own.
+        </p>
+      )}
       {times.includes(x) ? (
         <div class="box">
           <Chart
