@@ -30,5 +30,6 @@ test("a range over timestamps and other strings has a warning", () => {
   assert.match(mixedTimesCaveat(subject, ["Unseen", ">", "2025-12-21 12:00"])!, /wrong ones/);
   const slashed = subjectOf("Logs", [{ At: "2025-06-10T09:00:00" }, { At: "06/11/2025" }]);
   assert.match(mixedTimesCaveat(slashed, ["At", "during", "2025-06"])!, /may miss documents/);
+  assert.match(mixedTimesCaveat(subject, ["Unseen", ">", "06/01/2025"])!, /other dates are text/);
   assert.equal(mixedTimesCaveat(subject, ["At", ">", "2025-12-21"]), undefined);
 });

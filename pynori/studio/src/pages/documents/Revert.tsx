@@ -183,9 +183,8 @@ export function RevertDialog(props: Props) {
             The revision belongs to another collection, so the document is deleted first, with its time series.
           </p>
         )}
-        {!stored && !isOfConflict && (
-          <p>Counters get the values of this revision, and the time series of a deleted document do not come back.</p>
-        )}
+        {!stored && !isOfConflict && <p>Counters get the values of this revision.</p>}
+        {!stored && <p>The time series of a deleted document do not come back.</p>}
         {stored && <Outlook {...props} stored={stored} carried={present.version.carried} />}
       </Form>
     </Dialog>

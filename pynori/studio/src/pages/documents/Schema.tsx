@@ -14,8 +14,12 @@ const EXAMPLES = 3;
 
 /** Describes the values of a field: the range of numbers or dates, or else the most common values. */
 function summary({ types, values }: FieldSummary): string {
-  const numbers = values.filter(isNumber).sort(compareNumbers);
-  if (numbers.length && numbers.length === values.length) return `${numbers[0]} to ${numbers.at(-1)}`;
+  const numbers = values.filter(isNumber);
+  if (numbers.length && numbers.length === values.length) {
+    const least = numbers.reduce((one, other) => (compareNumbers(one, other) <= 0 ? one : other));
+    const greatest = numbers.reduce((one, other) => (compareNumbers(one, other) > 0 ? one : other));
+    return `${least} to ${greatest}`;
+  }
   const texts = values.map(textOf).sort();
   if (types.get("timestamp") === texts.length) return `${texts[0].slice(0, 10)} to ${texts.at(-1)!.slice(0, 10)}`;
   const counts = new Map<string, number>();

@@ -6,6 +6,7 @@ import type { Filter, Operator } from "./selection";
 
 const RANGES: Operator[] = [">", ">=", "<", "<="];
 const TYPED_TIME = /^(\d{4}-\d\d-\d\d)(?: +|T)(\d\d?):(\d\d)(:\d\d(?:\.\d{1,7})?)? ?(Z|[+-]\d\d:\d\d)?$/i;
+const LOCAL_DATE = /^(\d\d?[./-]\d\d?[./-]\d{2,4}|\d{4}[./]\d\d?[./]\d\d?)\b/;
 const BEGINS_WITH_DAY = /^\d{4}-\d\d-\d\d/;
 
 export const TIMESTAMP_HINT =
@@ -47,6 +48,7 @@ export function mixedTimesCaveat(subject: Subject, [path, operator, bound]: Filt
   const mayBeOtherDate = (value: Json) => typeof value === "string" && /\d/.test(value) && !isTimestamp(value);
   const isMixed = values.some(isTimestamp) && values.some(mayBeOtherDate);
   const hasDoubtfulBound = operator !== "during" && isTextDate(bound) && !values.some(isTextDate);
-  if (!isMixed && !hasDoubtfulBound) return undefined;
-  return `The filter on ${path} may miss documents or include wrong ones. Only the forms 2024-03-31 and 2024-03-31T14:30:00 are timestamps; other dates are text.`;
+  const hasLocalDates = [bound, ...values].some((value) => typeof value === "string" && LOCAL_DATE.test(value));
+  if (!isMixed && !hasDoubtfulBound && !hasLocalDates) return undefined;
+  return `The filter on ${path} may miss documents or include wrong ones. Only ISO forms such as 2024-03-31 and 2024-03-31T14:30:00Z are timestamps; other dates are text.`;
 }

@@ -5,7 +5,7 @@ import { count, counted } from "../../format";
 import { isNumber, isObject, type Json, type JsonObject, metadata, stringify } from "../../json";
 import { documentLink, Empty } from "../../parts/basics";
 
-const POINTS_MAX = 5_000;
+const POINTS_MAX = 10_000;
 const MARGIN = 30; // pixels
 const SCALE_MIN = 0.8; // pixels for a degree
 const SCALE_MAX = 2_000_000;

@@ -1,5 +1,5 @@
 // Draws the results of a query as a bar chart or a line chart.
-import { fieldsOf } from "../../fields";
+import { fieldsOf, isTimestamp } from "../../fields";
 import { counted, dateOf } from "../../format";
 import { isNumber, isObject, type Json, type JsonObject, metadata, valueAt } from "../../json";
 import { Empty } from "../../parts/basics";
@@ -101,8 +101,9 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
   const y = numbers.find((number) => number === given.y) ?? numbers.find((number) => number !== x) ?? x;
   const at = (row: JsonObject, path: string) => (path === "@id" ? metadata(row, path) : valueAt(row, path));
   const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: numberOf(at(row, y)) }));
+  const joinsSeries = flattened(results) !== results && new Set(rows.map((row) => metadata(row, "@id"))).size > 1;
   const timed = points
-    .map(({ name, value }) => ({ time: +dateOf(name), value }))
+    .map(({ name, value }) => ({ time: isTimestamp(name) ? +dateOf(name) : NaN, value }))
     .filter((point) => !Number.isNaN(point.time))
     .sort((one, other) => one.time - other.time);
   return (
@@ -118,7 +119,7 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
             ` Rows without a timestamp: ${points.length - timed.length}.`}
         </span>
       </div>
-      {times.includes(x) && rows.length > results.length && results.length > 1 && (
+      {times.includes(x) && joinsSeries && (
         <p class="note warning">
           One line joins the time series of all these results. Query one document to see its own.
         </p>
