@@ -32,3 +32,16 @@ def test_the_schema_view_reads_whole_arrays(page, scenario, db):
     visit(page, scenario.url(1), "databases/documents", database=db, collection="Notes")
     click(page, "Schema")
     expect(page.get_by_role("main")).to_contain_text("0 to 29")
+
+
+def test_a_chart_has_the_entries_of_every_width(page, scenario, db):
+    put_notes(scenario, db, [("n", {})])
+    entries = [{"Timestamp": f"2024-03-0{day}T00:00:00Z", "Values": [5] * day} for day in (1, 2)]
+    scenario.ask(1, "POST", f"/databases/{db}/timeseries?docId=n", {"Name": "P", "Appends": entries})
+    visit(page, scenario.url(1), "databases/query", database=db)
+    run_query(page, "from Notes select timeseries(from P)")
+    click(page, "Chart")
+    choice = page.get_by_role("combobox", name="Value", exact=True)
+    expect(choice.get_by_role("option")).to_have_text(["Values 1", "Values 2"])
+    choice.select_option("Values 2")
+    expect(page.get_by_role("main")).to_contain_text("Rows without a number in Values 2: 1.")

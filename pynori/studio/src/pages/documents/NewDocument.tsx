@@ -129,7 +129,7 @@ function Fresh({
           <Field
             type="checkbox"
             label="Copy attachments, counters and time series too"
-            hint="Counters get the values from when this page was opened. Later additions and incremental series are not copied."
+            hint="Counters get the values from when this page was opened. Attachments and series created since then, and incremental series, are not copied."
             value={copies}
             onChange={setCopies}
           />

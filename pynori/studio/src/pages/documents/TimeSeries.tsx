@@ -168,7 +168,10 @@ export function TimeSeries(props: TabProps) {
       call={{ path, body: { Name, Deletes: [{ From: null, To: null }] } }}
       done={`The time series ${Name} is deleted.`}
     >
-      <p>Entries that are deleted: {count(NumberOfEntries)}, and any that were added since this page was loaded.</p>
+      <p>
+        Entries that are deleted: {count(NumberOfEntries)}, and any that were added since this page was loaded. The
+        rollups of these entries are deleted too.
+      </p>
     </Action>
   );
   return (

@@ -55,7 +55,10 @@ export function flattened(rows: JsonObject[]): JsonObject[] {
     return isBare && Array.isArray(list) && list.every(isInner) ? (list as JsonObject[]) : undefined;
   };
   if (!rows.every(innerOf)) return rows;
-  const single = (value: Json) => (Array.isArray(value) && value.length < 2 ? (value[0] ?? null) : value);
+  // Lists of one value become that value, unless others are longer: a field must have one form in all rows.
+  const isWide = (value: Json) => Array.isArray(value) && value.length > 1;
+  const hasWideLists = rows.some((row) => innerOf(row)!.some((inner) => Object.values(inner).some(isWide)));
+  const single = (value: Json) => (Array.isArray(value) && !hasWideLists ? (value[0] ?? null) : value);
   return rows.flatMap((row) =>
     innerOf(row)!.map((inner) => ({
       ...Object.fromEntries(
@@ -101,7 +104,9 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
   const y = numbers.find((number) => number === given.y) ?? numbers.find((number) => number !== x) ?? x;
   const at = (row: JsonObject, path: string) => (path === "@id" ? metadata(row, path) : valueAt(row, path));
   const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: numberOf(at(row, y)) }));
-  const joinsSeries = flattened(results) !== results && new Set(rows.map((row) => metadata(row, "@id"))).size > 1;
+  const seriesOf = (row: JsonObject) => JSON.stringify([metadata(row, "@id"), row.Key]);
+  const joinsSeries = flattened(results) !== results && new Set(rows.map(seriesOf)).size > 1;
+  const valuelessCount = points.filter((point) => point.value === null).length;
   const timed = points
     .map(({ name, value }) => ({ time: isTimestamp(name) ? +dateOf(name) : NaN, value }))
     .filter((point) => !Number.isNaN(point.time))
@@ -113,6 +118,7 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
         <Field label="By" value={x} options={[...new Set(labels)]} onChange={(to) => replace(linkWith({ x: to }))} />
         <span class="quiet">
           From the {counted(results.length, "result")} of this page.
+          {valuelessCount > 0 && ` Rows without a number in ${y}: ${valuelessCount}.`}
           {!times.includes(x) && points.length > BARS_MAX && ` The first ${BARS_MAX} rows are drawn.`}
           {times.includes(x) &&
             timed.length < points.length &&
@@ -120,9 +126,7 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
         </span>
       </div>
       {times.includes(x) && joinsSeries && (
-        <p class="note warning">
-          One line joins the time series of all these results. Query one document to see its own.
-        </p>
+        <p class="note warning">One line joins several documents or groups. Query only one to see its own line.</p>
       )}
       {times.includes(x) ? (
         <div class="box">

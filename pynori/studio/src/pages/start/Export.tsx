@@ -25,7 +25,7 @@ export function Export({ database }: { database: string }) {
         </section>
         <section class="box">
           <h2>JSON Lines</h2>
-          <p class="grow">A document in each line, for other programs.</p>
+          <p class="grow">A line for each document, then lines for its attachments, counters and time series.</p>
           <div class="bar">
             <Download label="Export as JSON lines" name={`${database}.jsonl`} call={lines} />
             <CopyRequest call={lines} output="export.jsonl" />
