@@ -92,7 +92,10 @@ RIGHTS = [
     ("ClusterAdmin", {}, EVERYTHING, EVERYTHING, EVERYTHING),
     ("ClusterNode", {}, EVERYTHING, EVERYTHING, EVERYTHING),
 ]
-CASES = [("certificate", *row) for row in RIGHTS] + [("token", *row) for row in RIGHTS if row[0] != "ClusterNode"]
+# A token cannot be a node's, and an operator's token is refused if it names databases.
+TOKEN_RIGHTS = [row for row in RIGHTS if row[0] in ("ValidUser", "ClusterAdmin")]
+TOKEN_RIGHTS.append(("Operator", {}, OPERATOR, OPERATOR, OPERATOR))
+CASES = [("certificate", *row) for row in RIGHTS] + [("token", *row) for row in TOKEN_RIGHTS]
 
 
 @pytest.mark.parametrize(("proof", "clearance", "permissions", "of_server", "of_own", "of_other"), CASES)

@@ -362,7 +362,7 @@ def test_a_client_sends_no_token_without_tls(node: Node) -> None:
         ("--proxy-addresses=10.0.0.1", "needs Security.Certificate.Path"),
         ("--url=https://127.0.0.1:7 --cert=x --proxy-url=127.0.0.1:8", "need Security.Proxy.Addresses"),
         ("--proxy-addresses=0.0.0.0/0", "not /0"),
-        ("--proxy-node-urls=A=http://a.example.org", "NODE=https"),
+        ("--proxy-node-urls=A=http://a.example.org", "NODE=URL with an https URL"),
     ],
 )
 def test_unsafe_settings_are_refused(arguments: str, complaint: str) -> None:

@@ -253,7 +253,8 @@ def test_id_separator_applies_on_every_node_and_replication_keeps_earlier_ids(tm
         await database(nodes[0]).put("y:", DOCUMENT)
         await nodes[0].state.client_configuration.put(None, {"IdentityPartsSeparator": ":"})
         await until(lambda: database(nodes[1]).id_separator == ":")
-        ids = [(await database(node).put("y:", DOCUMENT)).id for node in nodes]
+        members = [database(node) for node in nodes]
+        ids = [(await member.put("y:", DOCUMENT, separator=member.id_separator)).id for member in members]
         assert [id[-2:] for id in ids] == ["-A", "-B"]
         await until(lambda: all(database(node).get(id) for node in nodes for id in ("y:", *ids)))
 
