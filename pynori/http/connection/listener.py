@@ -35,6 +35,7 @@ from pynori.http.connection.token_watch import TokenWatch
 from pynori.http.core import watched
 from pynori.http.core.access import ANYBODY, NOBODY, Permission
 from pynori.http.core.audit import address_of
+from pynori.http.core.idempotency import IdempotentRequests
 from pynori.http.core.request import Body, Request
 from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settle, status_line
 from pynori.http.core.router import Router
@@ -94,6 +95,7 @@ class Listener:
         self.bodies = Budget(size_bytes, "request bodies", limits.budget_wait_ms)
         self.answers = Budget(size_bytes, "answers", limits.budget_wait_ms)
         self.stored_waits = StoredWaits()
+        self.idempotent_requests = IdempotentRequests()
         self.linger_s = limits.linger_ms / 1_000
         self.loop = asyncio.get_running_loop()
         self.shared = Shared(Request, Body.STREAM, DURATION_BOUNDS_MS, COMPRESSED_SIZE_BYTES_MIN)

@@ -4,7 +4,8 @@
 it for each request, a multi-get for each request inside it. A refusal may come from a state that is behind the
 cluster's: then the handler is called again once this node has caught up, so that a client may go from node to node.
 A request for a database that is unloaded waits until it is loaded. A body that is refused, and holds the NaN
-or the single quotes that RavenDB takes, is made strict JSON and given to the handler again.
+or the single quotes that RavenDB takes, is made strict JSON and given to the handler again. A write
+with an `Idempotency-Key` reaches its handler only the first time.
 
 Query strings arrive in strange forms from the official clients (a leading `&`, a second `?`, keys without a value, keys
 repeated, keys in any case, keys with a stray blank): `Request.query` takes them all and never fails on form, only on
@@ -51,6 +52,7 @@ from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.audit import AuditLine
 from pynori.http.core.body import BodyStream
 from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
+from pynori.http.core.idempotency import IDEMPOTENCY_KEY, IdempotentRequests, fingerprint
 from pynori.http.core.response import Answer, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
@@ -139,8 +141,15 @@ class Route:
             return self
         return replace(self, handler=self.multipart, body=Body.STREAM)
 
+    @property
+    def may_write(self) -> bool:
+        """Whether a request on this route may change something."""
+        return self.permission > Permission.READ or self.is_audited
+
     def call(self, request: Request, is_admitted: bool = False) -> Reply:
         """Run the handler. Raises: Forbidden as `admit`, and what the handler raises."""
+        if IDEMPOTENCY_KEY in request.fields and self.may_write and self.method not in ("GET", "HEAD"):
+            return self._call_once(request)
         if request.caller is not ANYBODY and not is_admitted:
             self.admit(request)
             if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
@@ -160,6 +169,17 @@ class Route:
             is_missing = reply.status == 404 and self._is_about_state
             return self._call_again(request, reply, request.followed()) if is_missing else reply
         return self._watch(request, reply) if isinstance(reply, CoroutineType) else reply
+
+    async def _call_once(self, request: Request) -> Answer:
+        """Run the handler, unless the caller has sent the same request with the same idempotency key before."""
+        if request.caller is not ANYBODY:
+            self.admit(request)
+        request.fields = dict(request.fields)  # requests with the same head share their fields
+        key = request.fields.pop(IDEMPOTENCY_KEY)
+        parts = [key, request.caller.id.encode(), request.method.encode(), request.url.encode()]
+        requests = request.listener.idempotent_requests
+        request_hash = await fingerprint(parts, request.body)
+        return await requests.run_once(request_hash, request.url, request.stream, partial(self.call, request))
 
     @property
     def _is_about_state(self) -> bool:
@@ -249,6 +269,7 @@ class RequestListener(Protocol):
     bodies: Budget
     answers: Budget
     stored_waits: StoredWaits
+    idempotent_requests: IdempotentRequests
     workers: set[asyncio.Protocol] | None  # of subscriptions; None: this address serves none
 
     def find(self, method: str, path: str) -> tuple[Route, str]:

@@ -1,0 +1,156 @@
+"""A write with an Idempotency-Key is carried out once, and its repetition gets the first response."""
+
+import asyncio
+import json
+import socket
+import struct
+
+import pytest
+
+from pynori.errors import Conflict, Overloaded
+from pynori.http.core import idempotency
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Body, Route, raw
+from pynori.http.core.response import Response, StreamResponse, field
+from tests.http.conftest import opened_api, opened_door
+
+DB = "/databases/db"
+INCREMENT = {"Type": "Increment", "CounterName": "c", "Delta": 1}
+WRITES = {
+    "new document": ("PUT", f"{DB}/docs?id=notes/", {}),
+    "patch": ("PATCH", f"{DB}/docs?id=notes/a", {"Patch": {"Script": "this.n++"}}),
+    "counter": ("POST", f"{DB}/counters", {"Documents": [{"DocumentId": "notes/a", "Operations": [INCREMENT]}]}),
+    "batch": ("POST", f"{DB}/bulk_docs", {"Commands": [{"Type": "PUT", "Id": "notes|", "Document": {}}]}),
+    "bulk insert": ("POST", f"{DB}/bulk_insert?id=1", [{"Type": "PUT", "Id": "notes/", "Document": {}}]),
+}
+
+
+def message(body: bytes = b"", key: str = "one", query: str = "") -> bytes:
+    head = f"POST /write{query} HTTP/1.1\r\nHost: a\r\nIdempotency-Key: {key}\r\nContent-Length: {len(body)}\r\n\r\n"
+    return head.encode() + body
+
+
+class Counting:
+    """A handler that counts its calls, waits until it is released, and then responds with `respond`."""
+
+    def __init__(self, respond=None) -> None:
+        self.count = 0
+        self.started = asyncio.Event()
+        self.released = asyncio.Event()
+        self.released.set()
+        self.respond = respond or (lambda: Response(200, b"%d" % self.count))
+        self.routes = [raw("POST", "/write", self.handle, Permission.WRITE)]
+
+    async def handle(self, request):
+        self.count += 1
+        self.started.set()
+        await self.released.wait()
+        return self.respond()
+
+
+@pytest.mark.parametrize("kind", WRITES)
+def test_a_repeated_write_changes_nothing(kind, run) -> None:
+    async def main() -> None:
+        async with opened_api() as api:
+            await api.json("PUT", f"{DB}/docs?id=notes/a", {"n": 0}, 201)
+            first = await api.call(*WRITES[kind], idempotency_key="one")
+            etag = (await api.json("GET", f"{DB}/stats"))["LastDatabaseEtag"]
+            second = await api.call(*WRITES[kind], idempotency_key="one")
+            assert first.status < 300 and etag > 1
+            assert (second.status, second.body) == (first.status, first.body)
+            assert (await api.json("GET", f"{DB}/stats"))["LastDatabaseEtag"] == etag
+
+    run(main())
+
+
+def test_only_the_same_request_is_a_repetition(run) -> None:
+    async def main() -> None:
+        async with opened_door(Counting().routes) as door:
+            different = [message(), message(key="two"), message(b"x"), message(query="?a")]
+            responses = await door.ask(b"".join(different * 3))
+            assert [int(response.body) for response in responses] == [1, 2, 3, 4] * 3
+
+    run(main())
+
+
+def test_a_repetition_waits_for_the_first_request(run) -> None:
+    async def main() -> None:
+        handler = Counting()
+        handler.released.clear()
+        async with opened_door(handler.routes) as door:
+            requests = asyncio.gather(*(door.ask(message()) for _ in range(5)))
+            await handler.started.wait()
+            assert (await door.ask(b"GET /none HTTP/1.1\r\nHost: a\r\n\r\n"))[0].status == 400
+            handler.released.set()
+            assert [response.body for (response,) in await requests] == [b"1"] * 5
+
+    run(main())
+
+
+def test_an_interrupted_request_is_not_run_again(run) -> None:
+    async def main() -> None:
+        handler = Counting()
+        handler.released.clear()
+        async with opened_door(handler.routes) as door:
+            _, writer = await door.connect()
+            writer.write(message())
+            await handler.started.wait()
+            writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            writer.transport.abort()
+            (response,) = await door.ask(message())
+            assert (response.status, response.fields["pynori-error"]) == (500, "outcome_not_known")
+            assert handler.count == 1
+
+    run(main())
+
+
+def refuse(error: Exception) -> None:
+    raise error
+
+
+@pytest.mark.parametrize(
+    ("respond", "statuses", "count"),
+    [
+        (lambda: refuse(Conflict("changed")), [409, 409], 1),
+        (lambda: refuse(KeyError("a bug")), [500, 500], 1),
+        (lambda: refuse(Overloaded("busy")), [503, 503], 2),
+        (lambda: Response(201, b"secret", field("Cache-Control", "no-store")), [201, 500], 1),
+        (lambda: Response(200, b"x" * 2_000_000), [200, 500], 1),
+        (lambda: StreamResponse(iter([b"an export"])), [200, 200], 2),
+    ],
+)
+def test_which_responses_are_kept(respond, statuses, count, run) -> None:
+    async def main() -> None:
+        handler = Counting(respond)
+        async with opened_door(handler.routes) as door:
+            assert [response.status for response in await door.ask(message() * 2)] == statuses
+            assert handler.count == count
+
+    run(main())
+
+
+def test_a_repeated_upload_is_read_to_its_end(run) -> None:
+    async def measure(request):
+        size = 0
+        while piece := await request.stream.read():
+            size += len(piece)
+        sizes.append(size)
+        return Response(200, json.dumps(sizes).encode())
+
+    async def main() -> None:
+        async with opened_door([Route("POST", "/write", measure, Permission.WRITE, Body.STREAM)]) as door:
+            responses = await door.ask(message(b"x" * 5_000_000) * 3)
+            assert [response.body for response in responses] == [b"[5000000]"] * 3
+
+    sizes: list[int] = []
+    run(main())
+
+
+def test_the_oldest_responses_are_forgotten(run, monkeypatch) -> None:
+    async def main() -> None:
+        async with opened_door(Counting().routes) as door:
+            responses = await door.ask(b"".join(message(key=key) for key in "abcdefgga"))
+            assert [int(response.body) for response in responses[-3:]] == [7, 7, 8]
+
+    monkeypatch.setattr(idempotency, "IDEMPOTENCY_CACHE_SIZE_BYTES", 2_000)
+    run(main())
