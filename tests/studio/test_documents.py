@@ -303,3 +303,14 @@ def test_the_differences_of_long_documents(page: Page, scenario: Scenario, db: s
     visit(page, scenario.url(1), "databases/edit", database=db, id="notes/1", view="Revisions")
     expect(page.locator("del")).to_have_text(["2500,", re.compile("word old word")])
     expect(page.locator("ins")).to_have_text(["-1,", re.compile("word new word")])
+
+
+def test_a_clone_waits_for_the_counters(page: Page, scenario: Scenario, db: str, refusals: set[int]) -> None:
+    refusals.add(500)
+    scenario.put(1, db, "notes/1", note())
+    increments = {"DocumentId": "notes/1", "Operations": [{"Type": "Increment", "CounterName": "Likes", "Delta": 3}]}
+    scenario.ask(1, "POST", f"/databases/{db}/counters", {"Documents": [increments]})
+    page.route(re.compile("/counters"), lambda route: route.fulfill(status=500, json={"Message": "no counters now"}))
+    visit(page, scenario.url(1), "databases/edit", database=db, clone="notes/1")
+    expect(page.get_by_role("alert")).to_have_text("no counters now")
+    expect(page.get_by_role("button", name="Save")).to_have_count(0)

@@ -15,6 +15,7 @@ from tests.access.conftest import Node, node  # noqa: F401  (a fixture)
 from tests.studio.conftest import LARGE, MARKUP, check_accessibility, click, editor, note, press, put_notes, visit
 from tests.studio.exploring import CORRECTED_TOTAL, Tour, largest_of_march, make_orders
 from tests.system.scenarios.scenario import Scenario
+from tests.waiting import wait_until
 
 LOWER_THRESHOLD = "localStorage.setItem('pynori/large-collection', 200)"
 MISSING = object()
@@ -431,3 +432,15 @@ def test_an_edit_never_reaches_another_item_of_an_array(page, scenario, db):
     expect(page.get_by_role("alert")).to_contain_text("may now hold another item")
     expect(page.get_by_role("button", name="Save")).to_be_disabled()
     assert [line["Count"] for line in scenario.field(1, db, "n", "Lines")] == [1, 1]
+
+
+def test_an_order_says_that_it_leaves_out_archived_documents(page, scenario, db):
+    scenario.put(
+        1, db, "notes/old", {"N": 1, "@metadata": {"@collection": "Notes", "@archive-at": "2020-01-01T00:00:00Z"}}
+    )
+    archival = {"Disabled": False, "ArchiveFrequencyInSec": 1}
+    scenario.ask(1, "POST", f"/databases/{db}/admin/data-archival/config", archival)
+    wait_until(lambda: scenario.get(1, db, "notes/old")["@metadata"].get("@archived"))
+    put_notes(scenario, db, [(f"notes/{number}", {"N": number}) for number in range(200)])
+    explore(page, scenario, db, sort="N")
+    expect(page.get_by_text("leave out archived documents")).to_be_visible()

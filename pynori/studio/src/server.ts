@@ -99,6 +99,13 @@ export const methodOf = (call: Call) => call.method ?? (call.body === undefined 
 
 export const post = (path: string, body?: object): Call => ({ method: "POST", path, body });
 
+/** Returns the header by which the server knows a request that the browser has sent again after a broken connection. */
+function idempotencyKey(call: Call): Record<string, string> {
+  if (methodOf(call) === "GET") return {};
+  // crypto.randomUUID does not exist on pages without TLS.
+  return { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
+}
+
 async function readBody(response: Response, as: Call["as"]): Promise<unknown> {
   if (as === "blob") return response.blob();
   const text = await response.text();
@@ -145,7 +152,7 @@ export async function askOnce<Value>(call: Call, abort?: AbortSignal): Promise<A
     const response = await fetch(urlOf(call.path), {
       method: methodOf(call),
       body: bodyOf(call),
-      headers: { ...LITERAL_IDS, ...call.headers },
+      headers: { ...LITERAL_IDS, ...idempotencyKey(call), ...call.headers },
       signal: abort,
       cache: "no-store",
     });

@@ -9,7 +9,7 @@ import { Frozen } from "../../parts/Frozen";
 import { Editor } from "../../parts/heavy";
 import { perform } from "../../parts/performing";
 import { leave, route } from "../../route";
-import { type Call, databasePath, useAnswer } from "../../server";
+import { type Answer, type Call, databasePath, useAnswer } from "../../server";
 import { useUnsaved } from "../../unsaved";
 import { type Saved, type Stored, useSaving, useStored } from "./editing";
 import { listing } from "./pagesOf";
@@ -27,14 +27,27 @@ const blank = (value: Json): Json =>
           ? ""
           : value && false;
 
+interface Counter {
+  CounterName: string;
+  TotalValue: Json;
+}
+
+const listedIn = (original: Stored, name: string) => (member(original.head["@metadata"], name) ?? []) as Json[];
+
+/** Loads the counters of a document that is cloned. The result has no value until they are known. */
+function useCounters(database: string, docId?: string, original?: Stored): Answer<{ Counters: Counter[] }> {
+  const hasCounters = original && listedIn(original, "@counters").length > 0;
+  const call = hasCounters ? { path: databasePath(database, "counters", { docId }) } : undefined;
+  const answer = useAnswer<{ Counters: Counter[] }>(call);
+  return hasCounters ? answer : { value: { Counters: [] } };
+}
+
 /**
  * Returns a function that builds, for the id of a clone, the commands that copy the original's attachments, counters
  * and time series. It returns undefined if there is nothing to copy.
  */
-function useCopying(database: string, Id?: string, original?: Stored): ((to: string) => object[]) | undefined {
-  const listed = (name: string) => (member(original?.head["@metadata"], name) ?? []) as Json[];
-  const call = listed("@counters").length ? { path: databasePath(database, "counters", { docId: Id }) } : undefined;
-  const counters = useAnswer<{ Counters: { CounterName: string; TotalValue: Json }[] }>(call).value?.Counters ?? [];
+function copyingOf(Id: string, original: Stored, counters: Counter[]): ((to: string) => object[]) | undefined {
+  const listed = (name: string) => listedIn(original, name);
   const Operations = counters.map(({ CounterName, TotalValue }) => ({
     Type: "Increment",
     CounterName,
@@ -160,13 +173,16 @@ function Fresh({
 export function NewDocument({ database }: { database: string }) {
   const { clone, newId } = route.value.given;
   const { answer, stored } = useStored(database, clone);
-  const copying = useCopying(database, clone, stored);
+  const counters = useCounters(database, clone, stored);
   const suggested = useCollectionOf()(newId);
   const { collection = suggested } = route.value.given;
   const newest = useAnswer<{ Results: JsonObject[] }>(clone ? undefined : listing(database, collection, 0, 1));
   // The first text is set once, and does not follow later changes of the document from which it was made.
-  const first = useRef<{ id: string; text: string }>();
-  if (stored) first.current ??= { id: newIdLike(clone!), text: stored.text };
+  const first = useRef<{ id: string; text: string; copying?: (to: string) => object[] }>();
+  if (clone && stored && counters.value) {
+    const copying = copyingOf(clone, stored, counters.value.Counters);
+    first.current ??= { id: newIdLike(clone), text: stored.text, copying };
+  }
   if (newest.value) {
     const { "@metadata": _, ...fields } = newest.value.Results[0] ?? { Name: "" };
     const text = pretty(
@@ -177,14 +193,16 @@ export function NewDocument({ database }: { database: string }) {
     );
     first.current ??= { id: newId ?? `${collection.toLowerCase().replace(/^@empty$/, "documents")}/`, text };
   }
-  return first.current ? (
-    <Fresh database={database} first={first.current} copying={copying} />
-  ) : (
+  if (first.current) return <Fresh database={database} first={first.current} copying={first.current.copying} />;
+  function awaited(): Answer<unknown> {
+    if (!clone) return newest;
+    if (answer.status === 404) return { error: `There is no document ${clone} to clone.` };
+    return stored ? counters : answer;
+  }
+  return (
     <>
       <Heading title="New document" />
-      <Pending
-        answer={!clone ? newest : answer.status === 404 ? { error: `There is no document ${clone} to clone.` } : answer}
-      />
+      <Pending answer={awaited()} />
     </>
   );
 }

@@ -169,8 +169,8 @@ export function TimeSeries(props: TabProps) {
       done={`The time series ${Name} is deleted.`}
     >
       <p>
-        Entries that are deleted: {count(NumberOfEntries)}, and any that were added since this page was loaded. The
-        rollups of these entries are deleted too.
+        Entries that are deleted: {count(NumberOfEntries)}, and any that were added since this page was loaded. Its
+        rollups are updated when their policy next runs, and keep the periods that have begun to expire.
       </p>
     </Action>
   );

@@ -96,6 +96,14 @@ interface Props {
   onEdit: (edit: Edit) => void;
 }
 
+/** Tells whether the index of the selection may lack documents because they are archived. */
+function mayHideArchived({ selection, documentCount }: Exploration, sample: JsonObject[], total?: number): boolean {
+  if (!needsQuery(selection)) return false;
+  if (sample.some((row) => metadata(row, "@flags").includes("Archived"))) return true;
+  const isOnlySorted = !selection.filters.length && !selection.search && selection.limit === undefined;
+  return isOnlySorted && total !== undefined && total < documentCount;
+}
+
 export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdit }: Props) {
   const { database, subject, selection } = exploration;
   const listKey = JSON.stringify(argumentsOf(selection));
@@ -187,7 +195,10 @@ export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdi
     total > PAGE_SIZE && `The first ${PAGE_SIZE} documents are shown.`,
     rows?.some(isShortened) && "Large documents are shortened.",
   ];
-  const notes = [...caveats, ...(view === "JSON" ? jsonNotes : [])].filter(Boolean);
+  const finalTotal = rows && !notice && !isStale ? total : undefined;
+  const archivedNote =
+    mayHideArchived(exploration, sample, finalTotal) && "Filters and orders leave out archived documents.";
+  const notes = [archivedNote, ...caveats, ...(view === "JSON" ? jsonNotes : [])].filter(Boolean);
   const menuProps = { exploration, onClose: closeMenu };
   return (
     <>

@@ -104,7 +104,7 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
   const y = numbers.find((number) => number === given.y) ?? numbers.find((number) => number !== x) ?? x;
   const at = (row: JsonObject, path: string) => (path === "@id" ? metadata(row, path) : valueAt(row, path));
   const points = rows.map((row) => ({ name: `${at(row, x) ?? null}`, value: numberOf(at(row, y)) }));
-  const seriesOf = (row: JsonObject) => JSON.stringify([metadata(row, "@id"), row.Key]);
+  const seriesOf = (row: JsonObject) => JSON.stringify([metadata(row, "@id"), row.Key, row.Facet]);
   const joinsSeries = flattened(results) !== results && new Set(rows.map(seriesOf)).size > 1;
   const valuelessCount = points.filter((point) => point.value === null).length;
   const timed = points
@@ -126,7 +126,9 @@ export function ResultChart({ results }: { results: JsonObject[] }) {
         </span>
       </div>
       {times.includes(x) && joinsSeries && (
-        <p class="note warning">One line joins several documents or groups. Query only one to see its own line.</p>
+        <p class="note warning">
+          One line joins several documents, groups or facets. Query only one to see its own line.
+        </p>
       )}
       {times.includes(x) ? (
         <div class="box">

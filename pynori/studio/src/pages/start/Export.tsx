@@ -25,7 +25,9 @@ export function Export({ database }: { database: string }) {
         </section>
         <section class="box">
           <h2>JSON Lines</h2>
-          <p class="grow">A line for each document, then lines for its attachments, counters and time series.</p>
+          <p class="grow">
+            A line for each document. Lines for attachments, counters, time series and revisions follow.
+          </p>
           <div class="bar">
             <Download label="Export as JSON lines" name={`${database}.jsonl`} call={lines} />
             <CopyRequest call={lines} output="export.jsonl" />
