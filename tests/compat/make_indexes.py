@@ -48,6 +48,9 @@ DEFINITIONS: list[dict[str, Any]] = [
         "from o in docs.Orders from l in o.Lines select new { l.Product, Total = l.Price, Count = 1 }"],
      "Reduce": "from r in results group r by r.Product into g select new { Product = g.Key, "
                "Total = g.Sum(x => x.Total), Count = g.Sum(x => x.Count) }"},
+    {"Name": "Cities", "Maps": ["from c in docs.Companies select new { c.City, _ = (object) null }"],
+     "Reduce": 'from r in results group r by r.City into g select new { City = g.Key, '
+               '_ = CreateField("Title", "In " + g.Key, true, false) }'},
 ]  # fmt: skip
 QUESTIONS = [
     "from Companies where Name = 'company 3'",
@@ -65,6 +68,9 @@ QUESTIONS = [
     "from index 'Sales' where Count > 3 order by Product",
     "from index 'Sales' where Product = 'P0'",
 ]
+
+
+STORED_FIELD_QUESTION = "from index 'Cities' where City = 'Oslo' select Title"  # from the owner's format 5 on
 
 
 def documents() -> dict[str, dict[str, Any]]:
@@ -128,7 +134,7 @@ async def build(folder: Path) -> tuple[dict[str, bytes], dict[str, Any]]:
         gone = [{"Type": "DELETE", "Id": id} for id in ("companies/7", "orders/7", "orders/31")]
         commands = [*gone, {"Type": "PUT", "Id": "companies/7", "Document": moved}]
         await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, 201)
-        answers = {question: await results(desk, question) for question in QUESTIONS}
+        answers = {question: await results(desk, question) for question in [*QUESTIONS, STORED_FIELD_QUESTION]}
         return read_tree(folder), {"answers": answers, "indexes": await states(desk)}
 
 

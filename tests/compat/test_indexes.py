@@ -15,7 +15,7 @@ from click.testing import CliRunner
 
 from pynori.cli import check
 from pynori.indexes.definition import REPLACEMENT_PREFIX
-from tests.compat.make_indexes import HERE, QUESTIONS, results, running, states
+from tests.compat.make_indexes import HERE, QUESTIONS, STORED_FIELD_QUESTION, results, running, states
 
 VERSIONS = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit())
 MOVE_S = 30
@@ -57,7 +57,8 @@ def test_golden_indexes_answer_and_go_on(golden: tuple[Path, Any]) -> None:
     async def run() -> None:
         async with running(folder) as desk:
             assert is_outdated or await states(desk) == truth["indexes"]
-            assert folder.name == "1" or sorted(truth["answers"]) == sorted(QUESTIONS)
+            questions = QUESTIONS if folder.name in [*OUTDATED, "4.4"] else [*QUESTIONS, STORED_FIELD_QUESTION]
+            assert folder.name == "1" or sorted(truth["answers"]) == sorted(questions)
             for question, expected in truth["answers"].items():
                 assert await results(desk, question) == expected, question
             while any(name.startswith(REPLACEMENT_PREFIX) for name in await states(desk)):

@@ -6,9 +6,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from pynori_core.tools import check
 
 import pynori
+from tests.compat.make_schemas import unpack_folder, write_folder
 from tests.core.instance import Instance
 from tests.embed.compile import ROOT, compile_program, run
 
@@ -205,12 +207,10 @@ int main(int count, char **words) {
 """
 
 
-def test_a_put_into_a_collection_with_a_schema_is_refused(tmp_path: Path) -> None:
+@pytest.mark.parametrize("make_folder", [write_folder, unpack_folder])
+def test_a_put_into_a_collection_with_a_schema_is_refused(tmp_path: Path, make_folder) -> None:
     """It cannot be validated. Other collections take puts, also one that had a schema before."""
-    with pynori.open(tmp_path / "db") as db:
-        for name in ("Users", "Former"):
-            db.collection(name).set_schema({})
-        db.collection("Former").remove_schema()
+    make_folder(tmp_path / "db")
     (tmp_path / "put.c").write_text(PUT)
     program = compile_program(tmp_path / "put.c", tmp_path / "put")
 
