@@ -59,16 +59,18 @@ instant may both succeed if they concern an index, a subscription, an analyzer, 
 ## Repeating a write
 
 A browser or a proxy may send a request again when its connection breaks before the response. To have a write carried
-out only once, give it the header `Idempotency-Key` with a random value that no other request has. If the same caller
-sends the same request with that key again, the node returns the first response, and waits for it if necessary. The
-Studio does this for every change.
+out only once, give it the header `Pynori-Idempotency-Key` with a random value that no other request has. If the same
+caller sends the same request with that key again, the node returns the first response, and waits for it if necessary.
+The Studio does this for every change.
 
 - Each node keeps the latest 16 MB of these responses in memory, which are about 20,000 short ones. A repetition is
-  carried out again if it comes later, after a restart, or to another node.
-- A repetition gets the status 500 if the first request was interrupted, or if its response had more than 1 MB or a
-  secret, such as a new token. It is not carried out again.
-- After the status 503 nothing was written, and the request can be retried with the same key, unless its body is a
-  `stream`. Such bodies are not compared.
+  carried out again if it comes later, after a restart, or to another node. The `Idempotency-Key` of the
+  [key-value service](key-value.md) holds on all nodes.
+- Requests are the same if their method, URL and body are. Other headers and a `stream` body are not compared.
+- A repetition gets the status 500 if the first upload was interrupted, or if the first response had more than 1 MB or
+  a secret, such as a new token. It is not carried out again.
+- After the status 503, retry with the same key. A request with a `stream` body needs a new one.
+- Within a `multi_get`, each write needs its own key.
 
 ## Errors
 

@@ -1,6 +1,7 @@
-"""A write with an Idempotency-Key is carried out once, and its repetition gets the first response."""
+"""A write with an idempotency key is carried out once, and its repetition gets the first response."""
 
 import asyncio
+import gzip
 import json
 import socket
 import struct
@@ -13,6 +14,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Body, Route, raw
 from pynori.http.core.response import Response, StreamResponse, field
 from tests.http.conftest import opened_api, opened_door
+from tests.waiting import until
 
 DB = "/databases/db"
 INCREMENT = {"Type": "Increment", "CounterName": "c", "Delta": 1}
@@ -22,11 +24,13 @@ WRITES = {
     "counter": ("POST", f"{DB}/counters", {"Documents": [{"DocumentId": "notes/a", "Operations": [INCREMENT]}]}),
     "batch": ("POST", f"{DB}/bulk_docs", {"Commands": [{"Type": "PUT", "Id": "notes|", "Document": {}}]}),
     "bulk insert": ("POST", f"{DB}/bulk_insert?id=1", [{"Type": "PUT", "Id": "notes/", "Document": {}}]),
+    "import": ("POST", f"{DB}/import?collection=Rows&name=rows.csv&operation-id=7", b"a,b\n1,2\n3,4\n"),
 }
 
 
 def message(body: bytes = b"", key: str = "one", query: str = "") -> bytes:
-    head = f"POST /write{query} HTTP/1.1\r\nHost: a\r\nIdempotency-Key: {key}\r\nContent-Length: {len(body)}\r\n\r\n"
+    fields = f"Host: a\r\nPynori-Idempotency-Key: {key}\r\nContent-Length: {len(body)}\r\n"
+    head = f"POST /write{query} HTTP/1.1\r\n{fields}\r\n"
     return head.encode() + body
 
 
@@ -53,9 +57,9 @@ def test_a_repeated_write_changes_nothing(kind, run) -> None:
     async def main() -> None:
         async with opened_api() as api:
             await api.json("PUT", f"{DB}/docs?id=notes/a", {"n": 0}, 201)
-            first = await api.call(*WRITES[kind], idempotency_key="one")
+            first = await api.call(*WRITES[kind], pynori_idempotency_key="one")
             etag = (await api.json("GET", f"{DB}/stats"))["LastDatabaseEtag"]
-            second = await api.call(*WRITES[kind], idempotency_key="one")
+            second = await api.call(*WRITES[kind], pynori_idempotency_key="one")
             assert first.status < 300 and etag > 1
             assert (second.status, second.body) == (first.status, first.body)
             assert (await api.json("GET", f"{DB}/stats"))["LastDatabaseEtag"] == etag
@@ -69,6 +73,25 @@ def test_only_the_same_request_is_a_repetition(run) -> None:
             different = [message(), message(key="two"), message(b"x"), message(query="?a")]
             responses = await door.ask(b"".join(different * 3))
             assert [int(response.body) for response in responses] == [1, 2, 3, 4] * 3
+
+    run(main())
+
+
+def test_an_empty_key_is_no_key(run) -> None:
+    async def main() -> None:
+        async with opened_door(Counting().routes) as door:
+            assert [response.body for response in await door.ask(message(key="") * 2)] == [b"1", b"2"]
+
+    run(main())
+
+
+def test_large_and_compressed_bodies_are_compared_by_their_content(run) -> None:
+    async def main() -> None:
+        plain, other = b"x" * 3_000_000, b"y" * 3_000_000
+        compressed = message(gzip.compress(plain)).replace(b"\r\n", b"\r\nContent-Encoding: gzip\r\n", 1)
+        async with opened_door(Counting().routes) as door:
+            responses = [await door.ask(request) for request in (compressed, message(plain), message(other))]
+            assert [response.body for (response,) in responses] == [b"1", b"1", b"2"]
 
     run(main())
 
@@ -87,7 +110,7 @@ def test_a_repetition_waits_for_the_first_request(run) -> None:
     run(main())
 
 
-def test_an_interrupted_request_is_not_run_again(run) -> None:
+def test_a_request_whose_connection_is_reset_runs_to_its_end(run) -> None:
     async def main() -> None:
         handler = Counting()
         handler.released.clear()
@@ -97,9 +120,10 @@ def test_an_interrupted_request_is_not_run_again(run) -> None:
             await handler.started.wait()
             writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
             writer.transport.abort()
+            await until(lambda: not door.listener.connections)
+            handler.released.set()
             (response,) = await door.ask(message())
-            assert (response.status, response.fields["pynori-error"]) == (500, "outcome_not_known")
-            assert handler.count == 1
+            assert (response.status, response.body, handler.count) == (200, b"1", 1)
 
     run(main())
 
@@ -116,7 +140,7 @@ def refuse(error: Exception) -> None:
         (lambda: refuse(Overloaded("busy")), [503, 503], 2),
         (lambda: Response(201, b"secret", field("Cache-Control", "no-store")), [201, 500], 1),
         (lambda: Response(200, b"x" * 2_000_000), [200, 500], 1),
-        (lambda: StreamResponse(iter([b"an export"])), [200, 200], 2),
+        (lambda: StreamResponse(iter([b"a long report"])), [200, 500], 1),
     ],
 )
 def test_which_responses_are_kept(respond, statuses, count, run) -> None:
@@ -143,6 +167,18 @@ def test_a_repeated_upload_is_read_to_its_end(run) -> None:
             assert [response.body for response in responses] == [b"[5000000]"] * 3
 
     sizes: list[int] = []
+    run(main())
+
+
+def test_an_interrupted_upload_is_not_stored_again(run) -> None:
+    async def main() -> None:
+        async with opened_api() as api:
+            rows = b"a,b\n1,2\n3,4\n"
+            request = message(rows).replace(b"/write", b"/databases/db/import?collection=Rows&name=rows.csv")
+            assert (await api.door.ask(request[:-4]))[0].status == 400
+            (response,) = await api.door.ask(request)
+            assert (response.status, response.fields["pynori-error"]) == (500, "outcome_not_known")
+
     run(main())
 
 

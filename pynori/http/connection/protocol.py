@@ -25,7 +25,7 @@ from pynori_core.http import Shared, Wire
 
 from pynori.errors import BadRequest, OperationCanceled, OutcomeNotKnown, Overloaded, PynoriError
 from pynori.http.connection.admission import Admission
-from pynori.http.core.access import ANYBODY, Caller
+from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.body import GZIP, ZSTD, BodyBroken, BodyStream, BufferedBody
 from pynori.http.core.compression import answer_coding, coding_fields, compress, compress_chunks
 from pynori.http.core.head import (
@@ -601,7 +601,7 @@ class Connection(Wire, asyncio.Protocol):
         current = self.current
         if self.closing or self.is_streaming or not isinstance(current, Request):
             return False
-        return current.route.may_write
+        return current.route.permission > Permission.READ or current.route.is_audited
 
     def end_upload(self) -> None:
         """Make a handler that still reads its body respond, for the server stops."""

@@ -5,7 +5,7 @@ it for each request, a multi-get for each request inside it. A refusal may come 
 cluster's: then the handler is called again once this node has caught up, so that a client may go from node to node.
 A request for a database that is unloaded waits until it is loaded. A body that is refused, and holds the NaN
 or the single quotes that RavenDB takes, is made strict JSON and given to the handler again. A write
-with an `Idempotency-Key` reaches its handler only the first time.
+with an idempotency key reaches its handler only the first time.
 
 Query strings arrive in strange forms from the official clients (a leading `&`, a second `?`, keys without a value, keys
 repeated, keys in any case, keys with a stray blank): `Request.query` takes them all and never fails on form, only on
@@ -52,7 +52,7 @@ from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.audit import AuditLine
 from pynori.http.core.body import BodyStream
 from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
-from pynori.http.core.idempotency import IDEMPOTENCY_KEY, IdempotentRequests, fingerprint
+from pynori.http.core.idempotency import IDEMPOTENCY_KEY, IdempotentRequests, hash_request
 from pynori.http.core.response import Answer, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
@@ -141,19 +141,14 @@ class Route:
             return self
         return replace(self, handler=self.multipart, body=Body.STREAM)
 
-    @property
-    def may_write(self) -> bool:
-        """Whether a request on this route may change something."""
-        return self.permission > Permission.READ or self.is_audited
-
     def call(self, request: Request, is_admitted: bool = False) -> Reply:
         """Run the handler. Raises: Forbidden as `admit`, and what the handler raises."""
-        if IDEMPOTENCY_KEY in request.fields and self.may_write and self.method not in ("GET", "HEAD"):
-            return self._call_once(request)
         if request.caller is not ANYBODY and not is_admitted:
             self.admit(request)
             if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
                 return line.follow(partial(self.call, request, is_admitted=True))
+        if IDEMPOTENCY_KEY in request.fields and self._runs_once(request):
+            return self._call_once(request)
         unloaded = request.listener.unloaded
         if unloaded and self.loads and request.database_name.lower() in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
@@ -170,16 +165,21 @@ class Route:
             return self._call_again(request, reply, request.followed()) if is_missing else reply
         return self._watch(request, reply) if isinstance(reply, CoroutineType) else reply
 
+    def _runs_once(self, request: Request) -> bool:
+        """Whether the idempotency key of a request applies to this call."""
+        is_query = self.method == "POST" and self.permission <= Permission.READ and not self.is_audited
+        is_write = self.method not in ("GET", "HEAD") and not is_query
+        lacks_body = self.body is Body.STREAM and request.stream is None  # `intake.preparing` calls the real route next
+        return is_write and not lacks_body and request.fields[IDEMPOTENCY_KEY] != b""
+
     async def _call_once(self, request: Request) -> Answer:
         """Run the handler, unless the caller has sent the same request with the same idempotency key before."""
-        if request.caller is not ANYBODY:
-            self.admit(request)
         request.fields = dict(request.fields)  # requests with the same head share their fields
         key = request.fields.pop(IDEMPOTENCY_KEY)
         parts = [key, request.caller.id.encode(), request.method.encode(), request.url.encode()]
-        requests = request.listener.idempotent_requests
-        request_hash = await fingerprint(parts, request.body)
-        return await requests.run_once(request_hash, request.url, request.stream, partial(self.call, request))
+        request_hash = await hash_request(parts, request.body)
+        run = partial(self.call, request, is_admitted=True)
+        return await request.listener.idempotent_requests.run_once(request_hash, request.url, request.stream, run)
 
     @property
     def _is_about_state(self) -> bool:

@@ -16,6 +16,7 @@ from pynori.errors import InvalidArgument, PynoriError, StorageFailed
 from pynori.etl.source import is_possible_id
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
+from pynori.http.core.stream import read_ahead
 from pynori.importer.cover import Cover
 from pynori.importer.options import OPTIONS, ImportOptions, parse_options
 from pynori.importer.preview import describe, preview
@@ -46,6 +47,8 @@ async def post(request: Request) -> Response | StreamResponse:
         operation.fail(error)
         raise
     operation.complete(msgspec.to_builtins(upload.counts))
+    if isinstance(answer, StreamResponse):  # only a whole response can be kept for a repetition of the request
+        return await read_ahead(answer, limits.IDEMPOTENT_RESPONSE_SIZE_BYTES_MAX)
     return answer
 
 

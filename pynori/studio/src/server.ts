@@ -103,7 +103,7 @@ export const post = (path: string, body?: object): Call => ({ method: "POST", pa
 function idempotencyKey(call: Call): Record<string, string> {
   if (methodOf(call) === "GET") return {};
   // crypto.randomUUID does not exist on pages without TLS.
-  return { "Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
+  return { "Pynori-Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
 }
 
 async function readBody(response: Response, as: Call["as"]): Promise<unknown> {
