@@ -314,3 +314,12 @@ def test_a_clone_waits_for_the_counters(page: Page, scenario: Scenario, db: str,
     visit(page, scenario.url(1), "databases/edit", database=db, clone="notes/1")
     expect(page.get_by_role("alert")).to_have_text("no counters now")
     expect(page.get_by_role("button", name="Save")).to_have_count(0)
+
+
+def test_a_range_says_which_rows_it_leaves_out(page: Page, scenario: Scenario, db: str) -> None:
+    put_notes(scenario, db, [(f"notes/{number}", {}) for number in range(1_000)])
+    visit(page, scenario.url(1), "databases/documents", database=db, collection="Notes")
+    page.get_by_label("Select notes/999", exact=True).click()
+    page.get_by_role("region", name="Table").evaluate("table => table.scrollTop = table.scrollHeight")
+    page.get_by_label("Select notes/0", exact=True).click(modifiers=["Shift"])
+    expect(page.get_by_role("alert")).to_contain_text("that the table had not loaded")

@@ -441,3 +441,58 @@ def test_a_subscription_needs_a_name(page, database):
     press(page, "Save")
     expect(page.locator("input:invalid")).to_be_focused()
     assert database.ask("GET", "subscriptions")["Results"] == []
+
+
+def test_an_undo_takes_back_only_what_was_typed_since_another_version_was_shown(page, database):
+    database.ask("PUT", "docs?id=notes/1", note(Theirs=1))
+    database.open("edit", id="notes/1")
+    write(page, "Document", json.dumps(note(Theirs=1, Mine="saved")))
+    page.keyboard.press("Control+s")
+    expect(page.get_by_text("The document is saved")).to_be_visible()
+    database.ask("PATCH", "docs?id=notes/1", {"Patch": {"Script": "this.Theirs = 2"}})
+    expect(editor(page)).to_contain_text('"Theirs": 2')
+    write(page, "Document", '{"typo":1}')
+    press(page, "Format")
+    editor(page).click()
+    for _ in range(5):
+        page.keyboard.press("Control+z")
+    expect(editor(page)).to_contain_text('"Theirs": 2')
+    expect(editor(page)).to_contain_text('"Mine": "saved"')
+
+
+def test_an_undo_does_not_put_a_removed_map_in_the_place_of_the_next(page, database):
+    maps = [MAP, "map('Others', other => ({\r\n Name: other.Name }))"]
+    database.ask("PUT", "admin/indexes", {"Indexes": [{"Name": "Both", "Maps": maps}]})
+    database.open("indexes/edit", name="Both")
+    expect(editor(page, "Map 2")).to_contain_text("Others")
+    page.get_by_role("button", name="Remove").first.click()
+    editor(page, "Map").click()
+    page.keyboard.press("Control+z")
+    page.get_by_role("button", name="Save").click()
+    wait_until(lambda: database.stored("index", "Both")["Maps"] == maps[1:])
+
+
+def test_a_replaced_attachment_is_not_deleted(page, database):
+    database.ask("PUT", "docs?id=notes/1", note())
+    database.ask("PUT", "attachments?id=notes/1&name=a.txt", ["first"])
+    database.open("edit", id="notes/1", view="Attachments")
+    press(row(page, "a.txt"), "Delete")
+    database.ask("PUT", "attachments?id=notes/1&name=a.txt", ["second"])
+    press(page.get_by_role("dialog"), "Delete")
+    expect(page.get_by_role("dialog")).to_contain_text("someone else has replaced")
+    confirm(page, "Cancel")
+    expect(page.get_by_role("region", name="Preview")).to_contain_text("second")
+    press(row(page, "a.txt"), "Delete")
+    confirm(page, "Delete")
+    expect(page.get_by_text("This document has no attachments")).to_be_visible()
+
+
+def test_a_new_counter_does_not_increment_an_old_one(page, database):
+    database.ask("PUT", "docs?id=notes/1", note())
+    operations = [{"Type": "Increment", "CounterName": "Likes", "Delta": 1}]
+    database.ask("POST", "counters", {"Documents": [{"DocumentId": "notes/1", "Operations": operations}]})
+    database.open("edit", id="notes/1", view="Counters")
+    press(page, "New counter")
+    page.get_by_label("Name").fill("likes")
+    press(page, "Create")
+    expect(page.get_by_role("dialog")).to_contain_text("Likes exists already")

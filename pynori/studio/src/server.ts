@@ -101,7 +101,7 @@ export const post = (path: string, body?: object): Call => ({ method: "POST", pa
 
 /** Returns the header by which the server knows a request that the browser has sent again after a broken connection. */
 function idempotencyKey(call: Call): Record<string, string> {
-  if (methodOf(call) === "GET") return {};
+  if (["GET", "HEAD"].includes(methodOf(call))) return {};
   // crypto.randomUUID does not exist on pages without TLS.
   return { "Pynori-Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
 }

@@ -12,10 +12,10 @@ import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
 import { bracketMatching, foldGutter, foldKeymap, foldService } from "@codemirror/language";
 import { linter, setDiagnostics } from "@codemirror/lint";
 import { searchKeymap } from "@codemirror/search";
-import { EditorState, type Extension } from "@codemirror/state";
+import { Annotation, Compartment, EditorState, type Extension } from "@codemirror/state";
 import { EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
 import { useContext, useLayoutEffect, useRef } from "preact/hooks";
-import { jsonProblem, type Mark } from "../jsonText";
+import { jsonProblem, type Mark, pretty } from "../jsonText";
 import { ReportEdit } from "../unsaved";
 import { highlighting, type Language } from "./languages";
 
@@ -68,6 +68,9 @@ const TYPING_OVER = EditorView.domEventHandlers({
   },
 });
 
+const HISTORY = new Compartment();
+const FROM_OUTSIDE = Annotation.define<boolean>();
+
 const FOLD_LINES_MAX = 20_000; // that are searched for the end of an object or array
 
 // A line that opens a bracket folds up to the next one that is indented no deeper.
@@ -117,7 +120,7 @@ function extensionsOf(now: { current: EditorProps }, onText: (text: string) => v
     THEME,
     TYPING_OVER,
     lineNumbers(),
-    history(),
+    HISTORY.of(history()),
     bracketMatching(),
     closeBrackets(),
     highlighting(language),
@@ -143,8 +146,32 @@ function extensionsOf(now: { current: EditorProps }, onText: (text: string) => v
       ...searchKeymap,
       ...foldKeymap,
     ]),
-    EditorView.updateListener.of((update) => update.docChanged && onText(update.state.doc.toString())),
+    EditorView.updateListener.of(({ docChanged, transactions, state }) => {
+      const isFromOutside = transactions.some((transaction) => transaction.annotation(FROM_OUTSIDE));
+      if (docChanged && !isFromOutside) onText(state.doc.toString());
+    }),
   ];
+}
+
+/** Shows a text that the user has not typed. Only what differs is replaced, so the cursor and the scroll position stay. */
+function replaceText(view: EditorView, value: string, language: Language): void {
+  const before = view.state.doc.toString();
+  const after = view.state.toText(value).toString(); // with CodeMirror's line ends
+  if (after === before) return;
+  const shortest = Math.min(before.length, after.length);
+  let [from, tail] = [0, 0];
+  while (from < shortest && before[from] === after[from]) from++;
+  while (from + tail < shortest && before[before.length - 1 - tail] === after[after.length - 1 - tail]) tail++;
+  view.dispatch({
+    changes: { from, to: before.length - tail, insert: after.slice(from, after.length - tail) },
+    annotations: FROM_OUTSIDE.of(true),
+  });
+  const isOnlyFormatted = language === "json" && !jsonProblem(before) && pretty(before) === after;
+  if (isOnlyFormatted) return;
+  // The text may be someone else's version, or the next item of a list. An undo would put the old text in its place,
+  // and the save would meet no conflict. CodeMirror forgets its history only when that is removed and added again.
+  view.dispatch({ effects: HISTORY.reconfigure([]) });
+  view.dispatch({ effects: HISTORY.reconfigure(history()) });
 }
 
 /** Shows a CodeMirror editor and keeps its text equal to `value`. */
@@ -174,16 +201,8 @@ export function CodeEditor(props: EditorProps) {
 
   useLayoutEffect(() => {
     if (value === shown.current) return;
-    // Only what differs is replaced, so the cursor and the scroll position stay.
-    const before = view.current!.state.doc.toString();
-    const shortest = Math.min(before.length, value.length);
-    let [from, tail] = [0, 0];
-    while (from < shortest && before[from] === value[from]) from++;
-    while (from + tail < shortest && before[before.length - 1 - tail] === value[value.length - 1 - tail]) tail++;
     shown.current = value;
-    view.current!.dispatch({
-      changes: { from, to: before.length - tail, insert: value.slice(from, value.length - tail) },
-    });
+    replaceText(view.current!, value, language);
   }, [value]);
 
   useLayoutEffect(() => {

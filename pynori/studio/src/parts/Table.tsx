@@ -291,6 +291,8 @@ export function Table(props: Props) {
   const panel = useRef<HTMLElement>(null);
   const startRow = useMemo(() => source?.start ?? 0, [source?.listKey]);
   const anchor = useRef(0); // the row that was ticked last
+  const [skippedCount, setSkippedCount] = useState(0); // rows of the last range that were not loaded
+  useEffect(() => setSkippedCount(0), [source?.listKey]);
   const total = source?.total ?? rows.length;
   const { first, length, above, below } = windowOf(total, top, view);
   const at = (index: number) => (source ? source.at(index) : sorting.sorted[index]);
@@ -314,9 +316,10 @@ export function Table(props: Props) {
   function rangeTo(index: number, { shiftKey }: MouseEvent): JsonObject[] {
     const from = shiftKey ? anchor.current : index;
     anchor.current = index;
-    return Array.from({ length: Math.abs(index - from) + 1 }, (_, step) => at(Math.min(from, index) + step)).filter(
-      (row) => row !== undefined,
-    );
+    const range = Array.from({ length: Math.abs(index - from) + 1 }, (_, step) => at(Math.min(from, index) + step));
+    const loaded = range.filter((row) => row !== undefined);
+    setSkippedCount(range.length - loaded.length);
+    return loaded;
   }
 
   /** Draws the checkbox that selects the rows in `own`. `index` is absent for the checkbox in the header. */
@@ -406,6 +409,15 @@ export function Table(props: Props) {
           </tbody>
         </table>
       </section>
+      {skippedCount > 0 && (
+        <p class="note warning" role="alert">
+          The range leaves out {counted(skippedCount, "row")} that the table had not loaded. Use a filter to act on many
+          documents.
+        </p>
+      )}
+      {props.isSortable && sorting.sorted !== rows && (
+        <p class="quiet">Only this table is sorted. For a sorted export, add "order by" to the query.</p>
+      )}
       {leftOut > 0 && (
         <p class="quiet">
           {counted(leftOut, "more column")} cannot be shown here.{selection && " Choose among them with Columns."}

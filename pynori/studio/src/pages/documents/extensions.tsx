@@ -9,13 +9,14 @@ import { List } from "../../parts/List";
 import { perform } from "../../parts/performing";
 import { IS_NEW } from "../../parts/storedDefinition";
 import { linkWith, route } from "../../route";
-import { databasePath, urlOf, useAnswer } from "../../server";
+import { type Answer, ask, type Call, databasePath, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import type { Attachment } from "./carried";
 import type { TabProps } from "./Document";
 
 const TEXT_PREVIEW_SIZE_BYTES = 65_536;
 const POLL_MS = 3_000;
+const REPLACED = "Not deleted: someone else has replaced this attachment. Cancel, and look at it again.";
 
 const MEDIA = { img: /^image\/|\.(png|jpe?g|gif|webp|avif|bmp)$/i, audio: /^audio\//i, video: /^video\//i };
 
@@ -62,6 +63,31 @@ function Preview({ path, attachment: { Name, ContentType, Size } }: { path: stri
   );
 }
 
+/** Sends the deletion of an attachment on the condition that its content is the one with this hash. */
+async function deleteUnchanged(label: string, call: Call, hash: string, left: AbortSignal): Promise<Answer<unknown>> {
+  const { headers, error } = await ask({ method: "HEAD", path: call.path }, left);
+  if (error || left.aborted) return { error: `Not deleted. ${error ?? ""}` };
+  if (headers!.get("Attachment-Hash") !== hash) return { error: REPLACED };
+  return perform(label, { ...call, headers: { "If-Match": headers!.get("ETag")! } });
+}
+
+function DeleteAttachment({ id, path, attachment }: { id: string; path: string; attachment: Attachment }) {
+  // The hash is in the call, which an Action keeps as it was when its dialog was opened.
+  const hashOf = (call: Call) => new URL(urlOf(call.path)).searchParams.get("hash")!;
+  return (
+    <Action
+      label="Delete"
+      kind="danger"
+      needs="write"
+      title={`Delete the attachment ${attachment.Name} of ${id}?`}
+      done="The attachment was deleted."
+      call={{ method: "DELETE", path: `${path}&hash=${encodeURIComponent(attachment.Hash)}` }}
+      send={(label, call, left) => deleteUnchanged(label, call, hashOf(call), left)}
+      ifOutdated={REPLACED}
+    />
+  );
+}
+
 /** Lists the attachments of a document, uploads new ones, and previews the chosen one. */
 export function Attachments({ database, id, stored }: TabProps) {
   const attachments = (member(stored?.head["@metadata"], "@attachments") ?? []) as unknown as Attachment[];
@@ -85,19 +111,12 @@ export function Attachments({ database, id, stored }: TabProps) {
       if (error) return;
     }
   }
-  const buttons = ({ Name }: Attachment) => (
+  const buttons = (attachment: Attachment) => (
     <>
-      <a class="button" href={urlOf(pathOf(Name))} download={Name}>
+      <a class="button" href={urlOf(pathOf(attachment.Name))} download={attachment.Name}>
         Download
       </a>
-      <Action
-        label="Delete"
-        kind="danger"
-        needs="write"
-        title={`Delete the attachment ${Name} of ${id}?`}
-        done="The attachment was deleted."
-        call={{ method: "DELETE", path: pathOf(Name) }}
-      />
+      <DeleteAttachment id={id} path={pathOf(attachment.Name)} attachment={attachment} />
     </>
   );
   return (
@@ -165,6 +184,11 @@ export function Counters({ database, id, stored }: TabProps) {
     if (!/^[-+]?\d+$/.test(delta.trim())) throw new Error(`The amount must be a whole number, got ${delta}.`);
     return change("Increment", name, new ExactNumber(`${BigInt(delta)}`));
   }
+  function create(name: string, delta: string) {
+    const taken = answer.value?.Counters.find((counter) => counter?.CounterName.toLowerCase() === name.toLowerCase());
+    if (taken) throw new Error(`The counter ${taken.CounterName} exists already. Use its button Increment.`);
+    return increment(name, delta);
+  }
   const amount = { name: "delta", label: "Amount", value: "1", hint: "A negative amount subtracts." };
   const buttons = ({ CounterName: name }: Counter) => (
     <>
@@ -214,7 +238,7 @@ export function Counters({ database, id, stored }: TabProps) {
           submit="Create"
           done="The counter was saved."
           fields={[{ name: "name", label: "Name", required: true }, amount]}
-          call={({ name, delta }) => increment(name, delta)}
+          call={({ name, delta }) => create(name, delta)}
         />
       </div>
     </>

@@ -1,6 +1,6 @@
 // The import of a CSV, JSON or Excel file: a preview of its columns and types, which follows the options.
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
-import { count, counted } from "../../format";
+import { counted } from "../../format";
 import { type JsonObject, member } from "../../json";
 import { download, KnownCollections, Pending } from "../../parts/basics";
 import { Field, type Values } from "../../parts/Field";
@@ -310,8 +310,8 @@ function ImportForm({ database, file, onDump, sheets }: Props & { sheets: Sheet[
         <>
           <p class="note" role="status">
             Imported {counted(imported.Stored, "document")}
-            {imported.Replaced ? `, of which ${count(imported.Replaced)} replaced existing ones` : ""}.{" "}
-            <a href={linkWithin("databases/documents", { collection: options.collection })}>Show the documents</a>
+            {imported.Replaced ? `; ${counted(imported.Replaced, "row")} gave way to a later one with the same id` : ""}
+            . <a href={linkWithin("databases/documents", { collection: options.collection })}>Show the documents</a>
           </p>
           {Boolean(answer.value?.RowsWithoutId) && !imported.RejectedRows.length && (
             <p class="quiet">Importing this file again would add its rows a second time.</p>
