@@ -110,20 +110,37 @@ def test_a_repetition_waits_for_the_first_request(run) -> None:
     run(main())
 
 
-def test_a_request_whose_connection_is_reset_runs_to_its_end(run) -> None:
+async def send_and_reset(door, handler: Counting) -> None:
+    """Start a request that waits in its handler, and reset its connection."""
+    handler.released.clear()
+    _, writer = await door.connect()
+    writer.write(message())
+    await handler.started.wait()
+    writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    writer.transport.abort()
+    await until(lambda: not door.listener.connections)
+
+
+def test_a_request_whose_connection_is_reset_goes_on(run, monkeypatch) -> None:
     async def main() -> None:
         handler = Counting()
-        handler.released.clear()
         async with opened_door(handler.routes) as door:
-            _, writer = await door.connect()
-            writer.write(message())
-            await handler.started.wait()
-            writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
-            writer.transport.abort()
-            await until(lambda: not door.listener.connections)
+            await send_and_reset(door, handler)
             handler.released.set()
             (response,) = await door.ask(message())
             assert (response.status, response.body, handler.count) == (200, b"1", 1)
+
+    monkeypatch.setattr(idempotency, "_GRACE_S", 600)
+    run(main())
+
+
+def test_a_long_request_without_a_connection_is_ended_and_not_run_again(run) -> None:
+    async def main() -> None:
+        handler = Counting()
+        async with opened_door(handler.routes) as door:
+            await send_and_reset(door, handler)
+            (response,) = await door.ask(message())
+            assert (response.status, response.fields["pynori-error"], handler.count) == (500, "outcome_not_known", 1)
 
     run(main())
 

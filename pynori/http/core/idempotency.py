@@ -24,7 +24,9 @@ IDEMPOTENCY_KEY = b"pynori-idempotency-key"  # `Idempotency-Key` belongs to the 
 
 _ENTRY_SIZE_BYTES = 512  # an estimate of what an entry takes beside the body of its response
 _UNAVAILABLE = 503  # the status of a request that wrote nothing, and is meant to be retried
-_INTERRUPTED = "the connection broke during the upload, and a part of it may be stored"
+# How long a request goes on without its connection. It then counts against no limit, and its token may be revoked.
+_GRACE_S = 1.0
+_INTERRUPTED = "the connection broke, and the request may have been carried out in whole or in part"
 
 
 async def hash_request(parts: list[bytes], body: bytes) -> bytes:
@@ -59,7 +61,9 @@ class IdempotentRequests:
             return await asyncio.shield(task)
         except asyncio.CancelledError:
             # The connection is lost, but the repetition needs the result. The body is freed when this coroutine ends.
+            deadline = asyncio.get_running_loop().call_later(_GRACE_S, task.cancel)
             (answer,) = await asyncio.gather(task, return_exceptions=True)
+            deadline.cancel()
             if isinstance(answer, StreamResponse):
                 await close_chunks(answer.chunks)
             raise
@@ -67,7 +71,7 @@ class IdempotentRequests:
     async def _run_and_keep(self, request_hash: bytes, url: str, run: Callable[[], Reply], is_upload: bool) -> Answer:
         try:
             answer = await settle(run())
-        except BodyBroken:
+        except (BodyBroken, asyncio.CancelledError):
             self._keep(request_hash, _unknown_outcome(_INTERRUPTED, url))
             raise
         except Exception as failure:
