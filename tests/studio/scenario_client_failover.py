@@ -104,6 +104,7 @@ def test_majorities_and_watchers(person: Person) -> None:  # noqa: F811
     me.put("users/1", "Users", Name="Ada")
     menu(page, "Tasks")
     new_task(page, "Subscription")
+    page.get_by_label("Name", exact=True).fill("users")
     page.get_by_label("Preferred node").select_option("H")
     me.save_task()
     expect(row(page, "Subscription")).to_contain_text("on node H")

@@ -131,7 +131,7 @@ def lose_one_of_two(me: Person) -> None:
     me.put("users/3", "Users", FirstName="Jim", LastName="Poe")
     menu(page, "Query")
     write(page, "RQL", "from Users")  # a new automatic index would need the majority
-    main(page).get_by_role("button", name="Run").click()
+    press(main(page), "Run")
     expect(row(page, "users/3")).to_contain_text("Poe")
 
     decide(me, lambda button: me.is_refused(button, "majority"))

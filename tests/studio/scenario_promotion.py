@@ -54,8 +54,9 @@ def growing(me: Person) -> None:
     scenario.ask(1, "PUT", f"/databases/{SPADE}/admin/indexes", {"Indexes": indexes})
     fill(scenario, 1, "users", DOCUMENTS)
     me.enter(1, SPADE, "Tasks")
-    for _ in range(3):
+    for name in ("first", "second", "third"):
         new_task(page, "Subscription")
+        page.get_by_label("Name", exact=True).fill(name)
         me.save_task()
     menu(page, "Group")
     expect(node_row(page, "B")).to_contain_text("200,000 documents")

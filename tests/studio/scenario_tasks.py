@@ -70,7 +70,7 @@ def copy(me: Person, database: str, targets: list[int]) -> None:
     expect(page.get_by_role("region", name="Replication links").get_by_text(f"→ To {COPY}")).to_have_count(1)
     check_accessibility(page, "group-external")
     menu(page, "Tasks")
-    task = row(page, f"To {COPY}")
+    task = page.get_by_role("region", name="Tasks").get_by_role("row").filter(has_text=f"To {COPY}")
     expect(task).to_contain_text(re.compile("active.*none"))
 
     lost = responsible(task)

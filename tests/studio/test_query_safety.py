@@ -14,6 +14,7 @@ from tests.studio.conftest import (
     confirm,
     copied,
     editor,
+    note,
     press,
     put_notes,
     run_query,
@@ -228,3 +229,28 @@ def test_results_that_are_not_documents(page: Page, scenario: Scenario, db: str,
     write(page, "RQL", "from Notes as n update { n.")
     page.keyboard.type("Ha")
     expect(page.get_by_role("option", name="Half")).to_be_visible()
+
+
+def test_a_trial_names_its_changes_of_attachments_counters_and_time_series(page, scenario, db):
+    scenario.put(1, db, "notes/1", note())
+    scenario.ask(1, "PUT", f"/databases/{db}/attachments?id=notes/1&name=a.txt", ["text"])
+    before = scenario.get(1, db, "notes/1")
+    visit(page, scenario.url(1), "databases/query", database=db)
+    run_query(
+        page,
+        """from Notes update {
+            attachments(this, 'b.txt').copyFrom(this, 'a.txt'); attachments(this, 'a.txt').delete();
+            incrementCounter(this, 'Likes', 5); deleteCounter(this, 'Old');
+            timeseries(this, 'Pulse').append('2024-01-01T10:00:00Z', [99, 1.5]); timeseries(this, 'Steps').delete();
+            timeseries(this, 'INC:Sales').increment('2024-01-02T00:00:00Z', 2) }""",
+    )
+    expect(page.locator("pre.note")).to_have_text(
+        """It would store the attachment b.txt of notes/1, as a copy of a.txt of notes/1.
+        It would delete the attachment a.txt of notes/1.
+        It would add 5 to the counter Likes of notes/1.
+        It would delete the counter Old of notes/1.
+        It would set the entry at 2024-01-01T10:00:00.000Z in the time series Pulse of notes/1 to 99,1.5.
+        It would delete the time series Steps of notes/1 from its start to its end.
+        It would add 2 to the entry at 2024-01-02T00:00:00.000Z in the time series INC:Sales of notes/1."""
+    )
+    assert scenario.get(1, db, "notes/1") == before

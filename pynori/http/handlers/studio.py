@@ -99,4 +99,4 @@ async def try_patch(request: Request) -> Response:
     command = await asyncio.to_thread(test_command)
     (result,) = await request.open_database().database.prepare([command])
     assert isinstance(result, PatchResult)
-    return await asyncio.to_thread(patch_answer, result, True)
+    return await asyncio.to_thread(patch_answer, result, is_debug=True, lists_extensions=True)

@@ -167,6 +167,10 @@ export function Merge({ database, id, versions, draft, onDraft }: Props) {
                 </>
               )}
             </p>
+            <p class="quiet">
+              You decide only the JSON. Counters and time series are merged, and of two attachments with one name the
+              later one is kept.
+            </p>
             <div class="columns links">
               <Editor label="Merged document" language="json" value={text} onChange={setText} />
               <Choices versions={versions} text={text} onChange={setText} />

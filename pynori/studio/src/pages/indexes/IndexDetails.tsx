@@ -367,7 +367,11 @@ function Buttons({ database, index }: Props) {
 }
 
 /** Shows the page of one index. It opens on the errors if there are any, and otherwise on the terms. */
-export function IndexDetails({ lagSeconds, ...props }: Props & { lagSeconds?: number }) {
+export function IndexDetails({
+  lagSeconds,
+  replacement,
+  ...props
+}: Props & { lagSeconds?: number; replacement?: string }) {
   const { index } = props;
   const hasTree = index.Type.endsWith("Reduce");
   const first = index.ErrorsCount || hasFailed(index) ? { Errors, Terms } : { Terms, Errors };
@@ -394,6 +398,12 @@ export function IndexDetails({ lagSeconds, ...props }: Props & { lagSeconds?: nu
           "Last query": <Ago utc={index.LastQueryingTime} />,
         }}
       />
+      {replacement && (
+        <p class="note warning">
+          This page shows the old definition, which serves queries until{" "}
+          <a href={linkWithin("databases/indexes", { name: replacement })}>its replacement</a> has been built.
+        </p>
+      )}
       {index.IsStale && <WhyStale {...props} />}
       <Tabs names={Object.keys(views)} counts={{ Errors: index.ErrorsCount }} />
       <View {...props} />

@@ -25,7 +25,18 @@ export function Indexes({ database }: { database: string }) {
   const { name } = route.value.given;
   const all = answer.value?.Results ?? [];
   const chosen = all.find((index) => index.Name.toLowerCase() === name?.toLowerCase());
-  if (chosen) return <IndexDetails key={chosen.Name} database={database} index={chosen} lagSeconds={lagOf(chosen)} />;
+  if (chosen) {
+    const replacement = all.find((index) => index.Name === `ReplacementOf/${chosen.Name}`)?.Name;
+    return (
+      <IndexDetails
+        key={chosen.Name}
+        database={database}
+        index={chosen}
+        lagSeconds={lagOf(chosen)}
+        replacement={replacement}
+      />
+    );
+  }
   const isPaused = all.some((index) => index.Status === "Paused");
   const detail = (index: IndexStats, view?: string) => linkWithin("databases/indexes", { name: index.Name, view });
   return (

@@ -7,11 +7,13 @@ import { Diff } from "../../parts/Diff";
 import type { Started } from "../../parts/Operation";
 import { type Call, databasePath, useAnswer } from "../../server";
 import { editable } from "../documents/stored";
+import { type ExtensionChange, sentencesOf } from "./extensionChanges";
 import { type Asked, bodyOf, isPatch, previewCall, STALE_WAIT } from "./requests";
 
 interface Tried {
   OriginalDocument: Json;
   ModifiedDocument: Json;
+  Extensions?: ExtensionChange[];
   Debug?: { Info: string[]; Actions: { PutDocument: { Id: string }[]; DeleteDocument: string[] } };
 }
 
@@ -21,12 +23,13 @@ export function Trial({ asked, ids }: { asked: Asked; ids: string[] }) {
   const id = ids.includes(chosen) ? chosen : ids[0];
   const path = databasePath(asked.database, "queries/try", { id });
   const answer = useAnswer<Tried>({ path, body: bodyOf(asked), as: "exact" });
-  const { OriginalDocument, ModifiedDocument, Debug } = answer.value ?? {};
+  const { OriginalDocument, ModifiedDocument, Debug, Extensions = [] } = answer.value ?? {};
   const text = (document?: Json) => (document ? editable(stringify(document)) : "");
   const lines = [
     ...(Debug?.Info ?? []),
     ...(Debug?.Actions.PutDocument.map((stored) => `It would store ${stored.Id}.`) ?? []),
     ...(Debug?.Actions.DeleteDocument.map((deletedId) => `It would delete ${deletedId}.`) ?? []),
+    ...sentencesOf(Extensions),
   ];
   return (
     <>
@@ -40,7 +43,11 @@ export function Trial({ asked, ids }: { asked: Asked; ids: string[] }) {
       </label>
       {lines.length > 0 && <pre class="note">{lines.join("\n")}</pre>}
       {answer.value ? (
-        <Diff before={text(OriginalDocument)} after={text(ModifiedDocument)} />
+        <Diff
+          before={text(OriginalDocument)}
+          after={text(ModifiedDocument)}
+          titles={["The JSON before", "The JSON after"]}
+        />
       ) : (
         <Pending answer={answer.status === 404 ? { error: `The document ${id} no longer exists.` } : answer} />
       )}
