@@ -173,3 +173,39 @@ def test_a_checked_stream_fails_before_its_first_result(run, open_api) -> None:
             assert [json.loads(line)["Item"]["N"] for line in whole.body.splitlines()[1:]] == list(range(50))
 
     run(main())
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "this.N = this.N",
+        "put(id(this), { Name: 'new', '@metadata': this['@metadata'] })",
+        "put('NOTES/0', { Name: 'lost', '@metadata': this['@metadata'] }); this.N = 7",
+        "put(id(this), this); del(id(this))",
+        "this.N = 8; del(id(this))",
+        "this.N = 9; del(id(this)); put(id(this), { Again: true })",
+        "put('notes/1', { K: 3, '@metadata': this['@metadata'] }); put('more/1', {}); del('notes/2'); del('none')",
+        "put('more/1', {}); del('more/1')",
+    ],
+)
+def test_a_trial_gives_the_documents_that_the_patch_leaves(script, run, open_api) -> None:
+    def content(document):
+        return document and {name: value for name, value in document.items() if name != "@metadata"}
+
+    async def stored(api):
+        documents = (await api.json("GET", f"{DB}/docs"))["Results"]
+        return {document["@metadata"]["@id"].lower(): content(document) for document in documents}
+
+    async def main() -> None:
+        async with open_api() as api:
+            await put_notes(api, 3)
+            patch = {"Query": f"from Notes where id() = 'notes/0' update {{ {script} }}"}
+            expected = await stored(api)
+            for change in (await api.json("POST", f"{DB}/queries/try?id=notes/0", patch))["Documents"]:
+                assert content(change["Before"]) == expected.pop(change["Id"], None)
+                if change["ExistsAfter"]:
+                    expected[change["Id"]] = content(change["After"])
+            await run_patch(api, patch)
+            assert await stored(api) == expected
+
+    run(main())

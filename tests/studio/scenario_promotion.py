@@ -94,7 +94,7 @@ def falling(me: Person) -> None:
     me.sees_group("A member, B member, C member")
     press(page, "Resume")
     me.sees_group("A member, C member, B rehab")
-    expect(node_row(page, "B")).to_contain_text("has not responded")
+    expect(node_row(page, "B")).to_contain_text(re.compile("has not responded|has been unreachable"))
     expect(node_row(page, "B")).not_to_contain_text("Tasks:")
     fill(scenario, 1, "more", 10_000)
     scenario.thaw(2)

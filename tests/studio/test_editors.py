@@ -496,3 +496,18 @@ def test_a_new_counter_does_not_increment_an_old_one(page, database):
     page.get_by_label("Name").fill("likes")
     press(page, "Create")
     expect(page.get_by_role("dialog")).to_contain_text("Likes exists already")
+
+
+def test_a_renamed_script_warns_that_it_starts_again_and_a_test_gets_outdated(page, database):
+    database.ask("PUT", "docs?id=notes/1", note())
+    database.open("tasks/edit", type="RavenEtl", id=str(database.create_etl("Notes")))
+    expect(page.get_by_placeholder("notes/1")).to_be_visible()
+    press(page, "Test script")
+    expect(main(page)).to_contain_text("what the script would send")
+    expect(main(page)).not_to_contain_text("before your last change")
+    fill(page, Collections="Notes, Others")
+    expect(main(page)).to_contain_text("The script continues from its position")
+    expect(main(page)).to_contain_text("before your last change")
+    fill(page, Name_of_the_script="renamed")
+    expect(main(page)).to_contain_text("starts from the beginning, and sends all documents")
+    check_accessibility(page, "etl-renamed")

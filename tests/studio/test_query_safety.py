@@ -254,3 +254,16 @@ def test_a_trial_names_its_changes_of_attachments_counters_and_time_series(page,
         It would add 2 to the entry at 2024-01-02T00:00:00.000Z in the time series INC:Sales of notes/1."""
     )
     assert scenario.get(1, db, "notes/1") == before
+
+
+def test_a_trial_shows_what_put_and_del_do_to_the_document_itself(page, scenario, db):
+    scenario.put(1, db, "notes/1", note(Phone="123"))
+    scenario.ask(1, "PUT", f"/databases/{db}/attachments?id=notes/1&name=a.txt", ["text"])
+    visit(page, scenario.url(1), "databases/query", database=db)
+    run_query(page, "from Notes update { put(id(this), { '@metadata': { '@collection': 'Notes' } }) }")
+    expect(page.locator("del")).to_contain_text(["Phone"])
+    run_query(page, "from Notes update { del(id(this)); put(id(this), this) }")
+    expect(
+        page.get_by_text("It would delete notes/1 and create it again. Its attachments are deleted: a.txt.")
+    ).to_be_visible()
+    check_accessibility(page, "trial")

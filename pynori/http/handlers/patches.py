@@ -92,7 +92,7 @@ def run_patch(request: Request, command_of: Callable[[Request], PatchCommand], i
     return respond(database.prepare([command_of(request)]), False)
 
 
-def patch_answer(result: PatchResult, is_debug: bool, lists_extensions: bool = False) -> Response:
+def patch_answer(result: PatchResult, is_debug: bool, more: dict[str, Any] | None = None) -> Response:
     if result.status in (DOCUMENT_DOES_NOT_EXIST, SKIPPED):
         return Response(404 if result.status == DOCUMENT_DOES_NOT_EXIST else 304)
     members = {
@@ -101,23 +101,13 @@ def patch_answer(result: PatchResult, is_debug: bool, lists_extensions: bool = F
         "OriginalDocument": (result.original if is_debug else None) or b"null",
         "Debug": encode_json(debug_shape(result) if is_debug else None),
     }
-    if lists_extensions:
-        members["Extensions"] = encode_json(extension_changes(result))
+    if more:
+        members |= {name: encode_json(value) for name, value in more.items()}
     if result.change_vector:
         members["ChangeVector"] = encode_json(result.change_vector)
         members["LastModified"] = encode_json(result.last_modified)
         members["Collection"] = encode_json(result.collection)
     return Response(201 if result.status == CREATED else 200, gil.joined_object(members))
-
-
-def extension_changes(result: PatchResult) -> list[dict[str, Any]]:
-    """Return what a script did to attachments, counters and time series, in the order of its calls."""
-    changes = []
-    for write in result.writes:
-        if write.kind not in ("put", "del"):
-            name, *arguments = msgspec.json.decode(write.body, type=list[msgspec.Raw])
-            changes.append({"Action": write.kind, "DocumentId": write.id, "Name": name, "Arguments": arguments})
-    return changes
 
 
 def debug_shape(result: PatchResult) -> dict[str, Any]:

@@ -7,10 +7,12 @@ import zlib
 from contextlib import closing
 from dataclasses import replace
 
+from pynori.documents.database import Database
 from pynori.documents.patch import PatchCommand, PatchResult
 from pynori.errors import InvalidQuery
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, etag_field, field, json_response
+from pynori.http.handlers.patch_effects import document_changes, extension_changes
 from pynori.http.handlers.patches import patch_answer
 from pynori.http.handlers.queries import plan_request
 from pynori.limits import BY_QUERY_BATCH
@@ -96,7 +98,12 @@ async def try_patch(request: Request) -> Response:
         script = by_query.patch_script(parsed(query), query.exact_parameters)
         return PatchCommand(request.required("id"), script, is_test=True)
 
+    def describe(database: Database, result: PatchResult) -> Response:
+        effects = {"Documents": document_changes(database, result), "Extensions": extension_changes(result)}
+        return patch_answer(result, True, effects)
+
     command = await asyncio.to_thread(test_command)
-    (result,) = await request.open_database().database.prepare([command])
+    database = request.open_database().database
+    (result,) = await database.prepare([command])
     assert isinstance(result, PatchResult)
-    return await asyncio.to_thread(patch_answer, result, is_debug=True, lists_extensions=True)
+    return await asyncio.to_thread(describe, database, result)

@@ -268,7 +268,9 @@ function IndexForm({ database, name, example }: { database: string; name?: strin
       {test.answer && (
         <div class="stack" tabIndex={0}>
           <h2>Test</h2>
-          <Loaded answer={test.answer}>{(trial) => <TrialView trial={trial} source={sourceOf(maps[0])} />}</Loaded>
+          <Loaded key={test.runCount} answer={test.answer}>
+            {(trial) => <TrialView trial={trial} source={sourceOf(maps[0])} />}
+          </Loaded>
         </div>
       )}
     </div>

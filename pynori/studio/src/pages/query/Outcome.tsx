@@ -11,7 +11,7 @@ import { Table } from "../../parts/Table";
 import { go, linkWith, PAGE_SIZES, paging } from "../../route";
 import { type Answer, databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { ChangeButton, Trial } from "./Changes";
+import { ChangeButton } from "./Changes";
 import { findsDocuments, hasStopped, IndexLink, StoppedIndex, useIndex } from "./IndexState";
 import { Bars, flattened, ResultChart } from "./pictures";
 import {
@@ -27,6 +27,7 @@ import {
   previewCall,
   skippedOf,
 } from "./requests";
+import { Trial } from "./Trial";
 
 const ResultMap = lazy(async () => (await import("./map")).ResultMap);
 

@@ -136,7 +136,8 @@ export function DumpImport({ database, file }: { database: string; file: File })
       <p class={stored && !imported ? "note warning" : ""}>
         {stored > 0 && !imported && `${database} already has ${counted(stored, "document")}. `}
         The documents, indexes and compare-exchange values of the dump replace those of {database} that have the same
-        ids and names. Deletions and settings that the dump has are applied too.
+        ids and names. Deletions and settings that the dump has are applied too. Settings such as expiration and
+        retention then act on the documents that are already here.
       </p>
       <Run
         database={database}

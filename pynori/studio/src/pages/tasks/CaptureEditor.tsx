@@ -108,7 +108,7 @@ export function CaptureEditor(props: EditorProps) {
         {schema.button}
       </div>
       {schema.answer && (
-        <Loaded answer={schema.answer}>
+        <Loaded key={schema.runCount} answer={schema.answer}>
           {({ Tables: tables, Errors: errors }) => (
             <>
               <Problem error={errors.join("\n")} />
@@ -141,8 +141,14 @@ export function CaptureEditor(props: EditorProps) {
       )}
       <Problem error={error} />
       <Editor label="Tables" language="json" lines={8} value={text} onChange={(value) => change({ text: value })} />
+      {editing.current && (
+        <p class="quiet">
+          A changed mapping loads its collection again, which deletes the documents that have no row. A changed script
+          applies only to later changes.
+        </p>
+      )}
       {check.answer && (
-        <Loaded answer={check.answer}>
+        <Loaded key={check.runCount} answer={check.answer}>
           {(told) =>
             told.Success ? (
               <p class="note" role="status">
@@ -155,7 +161,7 @@ export function CaptureEditor(props: EditorProps) {
         </Loaded>
       )}
       {test.answer && (
-        <Loaded answer={test.answer}>
+        <Loaded key={test.runCount} answer={test.answer}>
           {({ Results: results, Errors: errors }) =>
             errors.length ? <Problem error={errors.join("\n")} /> : <JsonView value={results} />
           }

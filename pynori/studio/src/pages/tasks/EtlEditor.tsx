@@ -59,15 +59,29 @@ function newScript(type: string, collection: string, number: number): Script {
 interface ScriptProps {
   database: string;
   script: Script;
-  isStored: boolean;
+  /** The stored script of the same name. The task keeps a position for each name. */
+  stored?: Transform;
+  isTaskStored: boolean;
   /** Returns the route of the test, and the task with this script alone. */
   tested: (transform: Transform) => [string, object];
   /** Changes the script or, without an argument, removes it. */
   set: (changed?: Partial<Script>) => void;
 }
 
+/** Says what saving does to the documents that exist, where that may surprise. */
+function positionWarning(script: Script, stored?: Transform): string | undefined {
+  if (!stored)
+    return "A new or renamed script starts from the beginning, and sends all documents of its collections. A queue, a file or an insert-only table gets them again if it has them.";
+  const edited = transformOf(script);
+  const isKnown = (name: string) => stored.Collections.some((known) => known.toLowerCase() === name.toLowerCase());
+  const readsMore = !stored.ApplyToAllDocuments && (edited.ApplyToAllDocuments || !edited.Collections.every(isKnown));
+  if (script.isReset || !(readsMore || edited.Script !== stored.Script)) return undefined;
+  return "The script continues from its position. This change reaches earlier documents only if you apply it to all documents again.";
+}
+
 /** Edits one script and tests it on a document, by default one from its first collection. */
-function ScriptEditor({ database, script, isStored, tested, set }: ScriptProps) {
+function ScriptEditor({ database, script, stored, isTaskStored, tested, set }: ScriptProps) {
+  const warning = isTaskStored && positionWarning(script, stored);
   const [id, setId] = useState("");
   const [name] = splitList(script.typed);
   const example = useAnswer<{ Results: { "@metadata": { "@id": string } }[] }>(
@@ -105,14 +119,15 @@ function ScriptEditor({ database, script, isStored, tested, set }: ScriptProps) 
         value={script.Script ?? ""}
         onChange={(Script) => set({ Script })}
       />
-      {isStored && (
+      {warning && <p class="note warning">{warning}</p>}
+      {isTaskStored && (
         <Field
           label="This script is disabled"
           {...checkbox(script.Disabled)}
           onChange={(value) => set({ Disabled: Boolean(value) })}
         />
       )}
-      {isStored && (
+      {stored && (
         <Field
           label="Apply it to all documents again"
           type="checkbox"
@@ -125,12 +140,15 @@ function ScriptEditor({ database, script, isStored, tested, set }: ScriptProps) 
         {test.button}
       </div>
       {test.answer && (
-        <Loaded answer={test.answer}>
+        <Loaded key={test.runCount} answer={test.answer}>
           {({ TransformationErrors: errors, ...sent }) =>
             errors.length ? (
               <Problem error={errors.map((error) => error.Error).join("\n")} />
             ) : (
-              <JsonView value={sent} />
+              <>
+                <p class="quiet">This is what the script would send. The test does not contact the target.</p>
+                <JsonView value={sent} />
+              </>
             )
           }
         </Loaded>
@@ -182,11 +200,18 @@ export function EtlEditor(props: EditorProps) {
   const { Transforms: scripts, SqlTables: tables } = draft;
   return (
     <TaskFrame {...props} editing={editing}>
+      {stored && stored.ConnectionStringName !== draft.ConnectionStringName && (
+        <p class="note warning">
+          The scripts continue from their positions. The new target gets earlier documents only if you apply them to all
+          documents again.
+        </p>
+      )}
       {scripts.map((script, index) => (
         <ScriptEditor
           database={database}
           script={script}
-          isStored={Boolean(stored?.Transforms?.some((transform) => transform.Name === script.Name))}
+          stored={stored?.Transforms?.find((transform) => transform.Name === script.Name)}
+          isTaskStored={Boolean(stored)}
           tested={(transform) => [
             `admin/etl/${EtlType.toLowerCase()}/test`,
             complete({ ...draft, Transforms: [transform] }),

@@ -166,7 +166,7 @@ export function DestinationFields(props: Props & { testPath: string; isEncrypted
       )}
       <div class="bar">{test.button}</div>
       {test.answer && (
-        <Loaded answer={test.answer}>
+        <Loaded key={test.runCount} answer={test.answer}>
           {(told) =>
             told.Success ? (
               told.Messages.map((message) => (

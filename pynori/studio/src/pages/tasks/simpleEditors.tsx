@@ -107,7 +107,7 @@ export function SubscriptionEditor(props: EditorProps) {
         />
       </TaskFrame>
       {test.answer && (
-        <Loaded answer={test.answer}>
+        <Loaded key={test.runCount} answer={test.answer}>
           {({ Results: results }) =>
             results.length ? <JsonView value={results} /> : <Empty title="No document matches the query" />
           }
