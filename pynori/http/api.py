@@ -67,9 +67,9 @@ The Studio does this for every change.
   carried out again if it comes later, after a restart, or to another node. The `Idempotency-Key` of the
   [key-value service](key-value.md) holds on all nodes.
 - Requests are the same if their method, URL and body are. Other headers and a `stream` body are not compared.
-- A request goes on for one second after its connection is lost. If that does not complete it, a repetition gets the
-  status 500, and is not carried out. The same holds if the first response was streamed, had more than 1 MB, or had a
-  secret, such as a new token.
+- A request goes on for one second after its connection is reset. If that does not complete it, a repetition gets the
+  status 500, and is not carried out. The same holds if the first upload was cut, or if the first response was streamed,
+  had more than 1 MB, or had a secret, such as a new token.
 - After the status 503, retry with the same key. A request with a `stream` body needs a new one.
 - GET and queries ignore the key. Within a `multi_get`, each write needs its own.
 - The audit log has a line for each repetition too.

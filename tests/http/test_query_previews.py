@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 import zlib
 from typing import Any
 
@@ -207,5 +208,45 @@ def test_a_trial_gives_the_documents_that_the_patch_leaves(script, run, open_api
                     expected[change["Id"]] = content(change["After"])
             await run_patch(api, patch)
             assert await stored(api) == expected
+
+    run(main())
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_a_trial_gives_the_attachments_that_the_patch_leaves(seed, run, open_api) -> None:
+    dice = random.Random(seed)
+    ids = ["notes/0", "notes/1"]
+
+    def random_call(new_name: str) -> str:
+        """A copy gets a new name, because the server refuses one that is taken."""
+        id, source_id = dice.choices(ids, k=2)
+        name = dice.choice("aabbcd")
+        copy = f"attachments('{id}', '{new_name}').copyFrom('{source_id}', '{name.upper()}')"
+        recreation = f"del('{id}'); put('{id}', {{ '@metadata': {{ '@collection': 'Notes' }} }})"
+        return dice.choice([copy, copy, copy, f"attachments('{id}', '{name}').delete()", recreation])
+
+    async def main() -> None:
+        async with open_api() as api:
+            for _ in range(10):
+                await api.json(
+                    "POST", f"{DB}/bulk_docs", {"Commands": [{"Type": "DELETE", "Id": id} for id in ids]}, 201
+                )
+                await put_notes(api, 2)
+                await api.json("PUT", f"{DB}/attachments?id=notes/0&name=a", b"1", 201)
+                script = "; ".join(["attachments('notes/1', 'b').copyFrom(this, 'a')", *map(random_call, "cdefg")])
+                patch = {"Query": f"from Notes where id() = 'notes/0' update {{ {script} }}"}
+                expected = {"notes/0": {"a"}, "notes/1": set()}
+                for change in (await api.json("POST", f"{DB}/queries/try?id=notes/0", patch))["Extensions"]:
+                    names = expected[change["DocumentId"]]
+                    if change["Action"] == "copyAttachment":
+                        names.add(change["Name"])
+                    elif change["Action"] == "deleteAttachment":
+                        names.discard(change["Name"])
+                    elif change["Action"] == "del":
+                        names.clear()
+                await run_patch(api, patch)
+                for document in (await api.json("GET", f"{DB}/docs"))["Results"]:
+                    stored = {attachment["Name"] for attachment in document["@metadata"].get("@attachments", [])}
+                    assert stored == expected[document["@metadata"]["@id"]], script
 
     run(main())

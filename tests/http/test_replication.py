@@ -195,6 +195,18 @@ def test_the_preview_of_an_import_counts_a_document_in_conflict_as_replaced(run,
     run(main())
 
 
+def test_the_trial_of_a_patch_names_a_conflict_that_it_would_end(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await conflict(api)
+            await api.json("PUT", "/databases/copy/docs?id=other", {}, 201)
+            patch = {"Query": "from @all_docs update { del('users/1') }"}
+            (change,) = (await api.json("POST", "/databases/copy/queries/try?id=other", patch))["Documents"]
+            assert (change["IsInConflict"], change["ExistsBefore"], change["ExistsAfter"]) == (True, True, False)
+
+    run(main())
+
+
 def test_a_conflict_is_shown_and_ended_by_a_write(run, open_api) -> None:
     """Loading says so; the page of conflicts has both versions; whoever saves ends it."""
 

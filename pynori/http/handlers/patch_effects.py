@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from contextlib import closing
 from typing import Any
 
 import msgspec
+from pynori_core.documents import DocumentSnapshot
 
+from pynori.documents.attachments import find_attachment
 from pynori.documents.database import Database
 from pynori.documents.patch import NOT_MODIFIED, PatchResult
 from pynori.documents.view import key
@@ -21,6 +24,7 @@ class DocumentChange(msgspec.Struct, rename="pascal"):
     exists_before: bool = False
     exists_after: bool = False
     is_deleted: bool = False  # at any step, which also deletes its attachments, counters and time series
+    is_in_conflict: bool = False  # the write discards all its versions
     before: msgspec.Raw | None = None
     after: msgspec.Raw | None = None
 
@@ -46,7 +50,8 @@ def document_changes(database: Database, result: PatchResult) -> list[DocumentCh
     with closing(database.snapshot()) as snapshot:
         for position, change in enumerate(changes.values()):
             stored = snapshot.get(change.id)
-            change.exists_before = stored is not None
+            change.is_in_conflict = stored is None and bool(database.conflicts(change.id))
+            change.exists_before = stored is not None or change.is_in_conflict
             if position >= DESCRIBED_DOCUMENTS_MAX:
                 change.after = None
             elif stored is not None:
@@ -54,11 +59,49 @@ def document_changes(database: Database, result: PatchResult) -> list[DocumentCh
     return list(changes.values())
 
 
-def extension_changes(result: PatchResult) -> list[dict[str, Any]]:
-    """Return what the script does to attachments, counters and time series, in the order of its calls."""
+class _Attachments:
+    """Follows which attachments exist, while the writes of a script are replayed on a snapshot."""
+
+    def __init__(self, snapshot: DocumentSnapshot) -> None:
+        self._snapshot = snapshot
+        self._deleted_documents: set[bytes] = set()
+        self._changes: defaultdict[bytes, dict[bytes, bool]] = defaultdict(dict)  # by the keys of the id and the name
+
+    def exists(self, id: str, name: str) -> bool:
+        if (is_stored := self._changes[key(id)].get(key(name))) is not None:
+            return is_stored
+        return key(id) not in self._deleted_documents and find_attachment(self._snapshot, id, name) is not None
+
+    def change(self, id: str, name: str, exists: bool) -> None:
+        self._changes[key(id)][key(name)] = exists
+
+    def delete_document(self, id: str) -> None:
+        self._deleted_documents.add(key(id))
+        self._changes[key(id)].clear()
+
+
+def extension_changes(database: Database, result: PatchResult) -> list[dict[str, Any]]:
+    """Return what the script does to attachments, counters and time series, in the order of its calls.
+
+    The deletions of documents are among them, unless there is nothing else. Any thread may call this.
+    """
+    if all(write.kind in ("put", "del") for write in result.writes):
+        return []
     changes = []
-    for write in result.writes:
-        if write.kind not in ("put", "del"):
-            name, *arguments = msgspec.json.decode(write.body, type=list[msgspec.Raw])
-            changes.append({"Action": write.kind, "DocumentId": write.id, "Name": name, "Arguments": arguments})
+    with closing(database.snapshot()) as snapshot:
+        attachments = _Attachments(snapshot)
+        for write in result.writes:
+            if write.kind == "put":
+                continue
+            action = write.kind
+            name, *arguments = [""] if action == "del" else msgspec.json.decode(write.body)
+            if action == "del":
+                attachments.delete_document(write.id)
+            elif action == "deleteAttachment":
+                attachments.change(write.id, name, exists=False)
+            elif action == "copyAttachment" and attachments.exists(*arguments):
+                attachments.change(write.id, name, exists=True)
+            elif action == "copyAttachment":
+                action = "copyMissingAttachment"  # the patch skips it without an error
+            changes.append({"Action": action, "DocumentId": write.id, "Name": name, "Arguments": arguments})
     return changes

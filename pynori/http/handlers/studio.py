@@ -99,7 +99,7 @@ async def try_patch(request: Request) -> Response:
         return PatchCommand(request.required("id"), script, is_test=True)
 
     def describe(database: Database, result: PatchResult) -> Response:
-        effects = {"Documents": document_changes(database, result), "Extensions": extension_changes(result)}
+        effects = {"Documents": document_changes(database, result), "Extensions": extension_changes(database, result)}
         return patch_answer(result, True, effects)
 
     command = await asyncio.to_thread(test_command)

@@ -168,8 +168,10 @@ export function Merge({ database, id, versions, draft, onDraft }: Props) {
               )}
             </p>
             <p class="quiet">
-              You decide only the JSON. Counters and time series are merged, and of two attachments with one name the
-              later one is kept.
+              You decide only the JSON.{" "}
+              {versions.every((version) => version.text)
+                ? "Counters and time series are merged, and of two attachments with one name the later one is kept."
+                : "The attachments, counters and time series that were deleted with the document do not come back."}
             </p>
             <div class="columns links">
               <Editor label="Merged document" language="json" value={text} onChange={setText} />

@@ -15,6 +15,7 @@ interface DocumentChange {
   ExistsAfter: boolean;
   /** The script deletes it at some step, and may store it again. */
   IsDeleted: boolean;
+  IsInConflict: boolean;
   Before: JsonObject | null;
   After: JsonObject | null;
 }
@@ -38,7 +39,8 @@ function lossOf(document: JsonObject | null): string {
   return losses.join("");
 }
 
-function summaryOf({ Id, ExistsBefore, ExistsAfter, IsDeleted, Before }: DocumentChange): string {
+function summaryOf({ Id, ExistsBefore, ExistsAfter, IsDeleted, IsInConflict, Before }: DocumentChange): string {
+  if (IsInConflict) return `${Id} is in conflict. It would ${ExistsAfter ? "replace" : "delete"} all its versions.`;
   if (!ExistsBefore) return ExistsAfter ? `It would create ${Id}.` : `It would delete ${Id}, which does not exist.`;
   if (!IsDeleted) return `It would change ${Id}.`;
   return `It would delete ${Id}${ExistsAfter ? " and create it again" : ""}.${lossOf(Before)}`;
@@ -54,7 +56,9 @@ function Effects({ tried: { Documents, Extensions, Debug } }: { tried: Tried }) 
       {!Documents.length && <p class="note">It would not change the JSON of any document.</p>}
       {Documents.map((change) => (
         <>
-          <p class={change.IsDeleted && change.ExistsBefore ? "note warning" : undefined}>{summaryOf(change)}</p>
+          <p class={(change.IsDeleted && change.ExistsBefore) || change.IsInConflict ? "note warning" : undefined}>
+            {summaryOf(change)}
+          </p>
           {(change.Before || change.After) && (
             <Diff
               before={textOf(change.Before)}
@@ -64,6 +68,7 @@ function Effects({ tried: { Documents, Extensions, Debug } }: { tried: Tried }) 
           )}
         </>
       ))}
+      <p class="quiet">The real patch may still be refused, for example by a schema or for changing a collection.</p>
     </>
   );
 }

@@ -9,11 +9,14 @@ export interface ExtensionChange {
   Arguments: Json[];
 }
 
+const FIRST_TIME = Date.parse("0001-01-01T00:00:00.000Z");
+const LAST_TIME = Date.parse("9999-12-31T23:59:59.999Z");
+
 /** Writes the milliseconds since 1970 as a timestamp, or `otherwise` for the open end of a range. */
 function timeOf(milliseconds: Json, otherwise = "") {
-  const date = new Date(Number(`${milliseconds}`));
-  const year = date.getUTCFullYear();
-  return year > 1 && year < 9999 ? date.toISOString() : otherwise;
+  const time = Number(`${milliseconds}`);
+  const isOpenEnd = time <= FIRST_TIME || time >= LAST_TIME;
+  return isOpenEnd && otherwise ? otherwise : new Date(time).toISOString();
 }
 
 function sentenceOf({ Action, DocumentId, Name, Arguments: [first, second] }: ExtensionChange): string {
@@ -27,6 +30,10 @@ function sentenceOf({ Action, DocumentId, Name, Arguments: [first, second] }: Ex
       return `It would delete the attachment ${subject}.`;
     case "copyAttachment":
       return `It would store the attachment ${subject}, as a copy of ${second} of ${first}.`;
+    case "copyMissingAttachment":
+      return `It would NOT store the attachment ${subject}, because ${first} has no attachment ${second} at that step.`;
+    case "del":
+      return `It would delete ${DocumentId}, with the attachments, counters and time series that it has at that step.`;
     case "appendSeries":
       return `It would set the entry at ${timeOf(first)} in the time series ${subject} to ${second}.`;
     case "incrementSeries":

@@ -143,8 +143,8 @@ export function CaptureEditor(props: EditorProps) {
       <Editor label="Tables" language="json" lines={8} value={text} onChange={(value) => change({ text: value })} />
       {editing.current && (
         <p class="quiet">
-          A changed mapping loads its collection again, which deletes the documents that have no row. A changed script
-          applies only to later changes.
+          A changed mapping loads its collection again, which may delete the documents that have no row. A changed
+          script applies only to later changes.
         </p>
       )}
       {check.answer && (
