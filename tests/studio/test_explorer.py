@@ -444,3 +444,12 @@ def test_an_order_says_that_it_leaves_out_archived_documents(page, scenario, db)
     put_notes(scenario, db, [(f"notes/{number}", {"N": number}) for number in range(200)])
     explore(page, scenario, db, sort="N")
     expect(page.get_by_text("leave out archived documents")).to_be_visible()
+
+
+def test_pages_are_fetched_again_when_an_update_moves_their_rows(page, scenario, db):
+    put_notes(scenario, db, [(f"notes/{number}", {"N": number}) for number in range(450)])
+    explore(page, scenario, db, sort="N", start="190")
+    expect(page.locator('tr[aria-rowindex="201"] td.id')).to_have_text("notes/199")
+    scenario.put(1, db, "notes/1", note(N=1_000))
+    expect(page.locator('tr[aria-rowindex="201"] td.id')).to_have_text("notes/200")
+    expect(page.locator('tr[aria-rowindex="202"] td.id')).to_have_text("notes/201")

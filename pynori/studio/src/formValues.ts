@@ -34,7 +34,6 @@ const UNIT_SECONDS: Record<string, number> = {
   s: 1,
   sec: 1,
   second: 1,
-  m: 60,
   min: 60,
   minute: 60,
   h: 3_600,
@@ -52,10 +51,10 @@ const UNIT_SECONDS: Record<string, number> = {
 export function parseTimespan(label: string, given: string): string | null {
   const text = given.trim();
   if (!text || /^(\d+\.)?\d\d:\d\d:\d\d(\.\d+)?$/.test(text)) return text || null;
-  if (/\d ?M$/.test(text)) throw new Error(`${label}: '${text}' could mean minutes or months. Write 30min or 30d.`);
+  if (/\d ?m$/i.test(text)) throw new Error(`${label}: '${text}' could mean minutes or months. Write 30min or 30d.`);
   const [, amount, unit] = /^(\d{1,7}) ?(?!ms$)([a-z]+?)s?$/.exec(text.toLowerCase()) ?? [];
   if (!Object.hasOwn(UNIT_SECONDS, unit ?? ""))
-    throw new Error(`${label} must be a duration such as 30m, 12h or 14d, got '${text}'.`);
+    throw new Error(`${label} must be a duration such as 30min, 12h or 14d, got '${text}'.`);
   const total = Number(amount) * UNIT_SECONDS[unit];
   return `${Math.floor(total / 86_400)}.${new Date((total % 86_400) * 1_000).toISOString().slice(11, 19)}`;
 }
@@ -73,7 +72,7 @@ export function formatTimespan(given?: string | null): string {
   if (!rest.length) return given ?? "";
   const total = Number(days) * 86_400 + rest.reduce((sum, part) => sum * 60 + Number(part), 0);
   if (!total) return "0s";
-  const unit = ["d", "h", "m", "s"].find((candidate) => total % UNIT_SECONDS[candidate] === 0)!;
+  const unit = ["d", "h", "min", "s"].find((candidate) => total % UNIT_SECONDS[candidate] === 0)!;
   return `${total / UNIT_SECONDS[unit]}${unit}`;
 }
 

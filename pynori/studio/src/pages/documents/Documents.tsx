@@ -18,7 +18,7 @@ import { Rows } from "../explorer/Rows";
 import { EVERYTHING, hasConditions, needsQuery, readSelection, type Selection } from "../explorer/selection";
 import { type Edit, ValueEditor } from "../explorer/ValueEditor";
 import { sampleCall } from "../start/creating";
-import { listing, PAGE_SIZE, type Page } from "./pagesOf";
+import { listing, PAGE_SIZE, type Page, useWrites } from "./pagesOf";
 import "../explorer/explorer.css";
 
 /** Says that there are no documents. If the whole database is empty, it offers sample data. */
@@ -111,12 +111,12 @@ interface Props {
   selection: Selection;
 }
 
-/** Fetches the newest documents of a collection, and again when their number changes. */
-function useSample({ database, collection, selection }: Props) {
+/** Fetches the newest documents of a collection, and again when their number or `version` changes. */
+function useSample({ database, collection, selection }: Props, version: string) {
   const known = useContext(KnownCollections);
   const isNamed = ([name]: [string, number]) => name.toLowerCase() === collection?.toLowerCase();
   const knownCount = collection ? Object.entries(known?.Collections ?? {}).find(isNamed)?.[1] : known?.CountOfDocuments;
-  const answer = useAnswer<Page>(listing(database, collection, 0, PAGE_SIZE), undefined, knownCount);
+  const answer = useAnswer<Page>(listing(database, collection, 0, PAGE_SIZE), undefined, `${knownCount} ${version}`);
   // A table that opens scrolled down has to know its length, and a query whether the collection is large.
   const waitsForCount = paging().start > 0 || needsQuery(selection);
   const newest = answer.value?.Results ?? [];
@@ -127,13 +127,15 @@ function useSample({ database, collection, selection }: Props) {
 
 function Collection(props: Props) {
   const { database, collection, selection } = props;
-  const { answer, sample, documentCount } = useSample(props);
+  const [version, setVersion] = useState("");
+  const { answer, sample, documentCount } = useSample(props, version);
   const subject = useMemo(() => subjectOf(collection, sample ?? []), [sample]);
-  const exploration: Exploration = { database, subject, selection, documentCount };
+  const exploration: Exploration = { database, subject, selection, documentCount, version };
   const queried = useFirstPage(sample?.length ? exploration : { ...exploration, selection: EVERYTHING });
   const page: Page | undefined = needsQuery(selection)
     ? queried.value
     : { Results: sample, TotalResults: documentCount };
+  useWrites(database, collection, needsQuery(selection) ? queried.value : answer.value, setVersion);
   const indexing = useIndexing(exploration, page);
   const rows = useMemo(() => page?.Results?.slice(0, selection.limit), [page?.Results, selection.limit]);
   // While a query runs, the table has a page of empty rows.

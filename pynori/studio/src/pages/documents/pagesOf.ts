@@ -1,7 +1,7 @@
 // Feeds a table of any length with the documents of a collection or of a query. Only the visible pages are fetched and kept.
-import { useEffect, useState } from "preact/hooks";
-import { type JsonObject, member } from "../../json";
-import { ask, type Call, databasePath, POLL_MS, refreshes } from "../../server";
+import { useEffect, useRef, useState } from "preact/hooks";
+import { type JsonObject, member, metadata } from "../../json";
+import { ask, type Call, databasePath, POLL_MS, refreshes, useAnswer } from "../../server";
 
 export const PAGE_SIZE = 100;
 const SCROLL_PAUSE_MS = 60;
@@ -42,6 +42,26 @@ function withUnusual(kept: JsonObject[], usual: JsonObject[], rows: JsonObject[]
   return added.length && kept.length < UNUSUAL_MAX ? [...kept, ...added] : kept;
 }
 
+/**
+ * Follows the writes to a collection by polling its newest document, and calls `onVersion` with its change vector.
+ * The next call waits until `shown` has been fetched again, so that constant writes do not cancel every slow query.
+ */
+export function useWrites(
+  database: string,
+  collection: string | undefined,
+  shown: unknown,
+  onVersion: (version: string) => void,
+) {
+  const newest = useAnswer<Page>(listing(database, collection, 0, 1), POLL_MS).value?.Results?.[0];
+  const version = newest ? metadata(newest, "@change-vector") : "";
+  const last = useRef<{ version: string; shown?: unknown }>({ version: "" });
+  useEffect(() => {
+    if (version === last.current.version || !shown || shown === last.current.shown) return;
+    last.current = { version, shown };
+    onVersion(version);
+  }, [version, shown]);
+}
+
 interface LoadedPage {
   /** Identifies the list of documents that the page is from. */
   listKey: string;
@@ -53,16 +73,16 @@ interface LoadedPage {
 
 /**
  * Fetches the pages that the table reports through `onSight`, and the one after them. `at` returns a row if it is
- * loaded. The pages are fetched again after a refresh, and when `total` changes, since that moves the rows. A page from
- * a stale index is fetched until the index has caught up.
+ * loaded. The pages are fetched again after a refresh, and when `total` or `version` changes, since that moves the rows.
+ * A page from a stale index is fetched until the index has caught up.
  */
-export function usePages(pageCall: PageCall, firstPage: JsonObject[] | undefined, total: number) {
+export function usePages(pageCall: PageCall, firstPage: JsonObject[] | undefined, total: number, version: string) {
   const [[from, to], setSight] = useState([0, 0]);
   const [pages, setPages] = useState(new Map<number, LoadedPage>());
   const [unusual, setUnusual] = useState<JsonObject[]>([]);
   const [error, setError] = useState<string>();
   const listKey = JSON.stringify(pageCall(0, PAGE_SIZE));
-  const round = `${refreshes()} ${total} ${listKey}`;
+  const round = `${refreshes()} ${total} ${version} ${listKey}`;
 
   /** Fetches one page and keeps it. Pages that are more than three away from the visible ones are dropped. */
   async function load(page: number, abort: AbortSignal): Promise<LoadedPage | undefined> {

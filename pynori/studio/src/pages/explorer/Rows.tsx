@@ -108,7 +108,7 @@ export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdi
   const { database, subject, selection } = exploration;
   const listKey = JSON.stringify(argumentsOf(selection));
   const pageCall = pageCallOf(exploration);
-  const { error, unusual, isStale, ...pages } = usePages(pageCall, rows, total);
+  const { error, unusual, isStale, ...pages } = usePages(pageCall, rows, total, exploration.version);
   const [chosen, choose] = useColumns(database, subject.collection);
   const ticked = useTicked(listKey);
   const topRow = useTopRow();

@@ -21,6 +21,8 @@ export interface Exploration {
   selection: Selection;
   /** The number of documents in the whole collection. */
   documentCount: number;
+  /** Changes after a write to the collection, which may move rows from one page to another. */
+  version: string;
 }
 
 /** A value that the user has pointed at, in the table or in the side panel. */
@@ -68,7 +70,7 @@ export function pageCallOf({ database, subject, selection }: Exploration): PageC
 export function useFirstPage(exploration: Exploration) {
   const call = needsQuery(exploration.selection) ? pageCallOf(exploration)(0, PAGE_SIZE) : undefined;
   const [pollCount, setPollCount] = useState(0);
-  const answer = useAnswer<Page>(call, undefined, `${pollCount} ${exploration.documentCount}`);
+  const answer = useAnswer<Page>(call, undefined, `${pollCount} ${exploration.documentCount} ${exploration.version}`);
   useEffect(() => {
     if (!answer.value?.IsStale) return;
     const timer = setTimeout(() => setPollCount((last) => last + 1), STALE_POLL_MS);
