@@ -446,10 +446,30 @@ def test_an_order_says_that_it_leaves_out_archived_documents(page, scenario, db)
     expect(page.get_by_text("leave out archived documents")).to_be_visible()
 
 
-def test_pages_are_fetched_again_when_an_update_moves_their_rows(page, scenario, db):
+def test_a_table_says_when_an_update_may_have_moved_its_rows(page, scenario, db):
     put_notes(scenario, db, [(f"notes/{number}", {"N": number}) for number in range(450)])
     explore(page, scenario, db, sort="N", start="190")
     expect(page.locator('tr[aria-rowindex="201"] td.id')).to_have_text("notes/199")
+    outdated = page.get_by_text("Documents have changed since")
+    expect(outdated).to_have_count(0)
     scenario.put(1, db, "notes/1", note(N=1_000))
+    expect(outdated).to_be_visible()
+    check_accessibility(page, "explorer-outdated")
+    press(page, "Load them again")
+    expect(outdated).to_have_count(0)
     expect(page.locator('tr[aria-rowindex="201"] td.id')).to_have_text("notes/200")
     expect(page.locator('tr[aria-rowindex="202"] td.id')).to_have_text("notes/201")
+
+
+def test_the_focus_and_a_range_stay_with_their_documents_when_rows_move(page, scenario, db):
+    put_notes(scenario, db, [(f"notes/{number}", {"Name": f"name {number}"}) for number in range(10)])
+    explore(page, scenario, db)
+    page.get_by_label("Select notes/7", exact=True).click()
+    cell(page, "name 5").focus()
+    put_notes(scenario, db, [("notes/a", {"Name": "a"}), ("notes/b", {"Name": "b"})])
+    expect(ids(page)).to_have_count(12)
+    page.keyboard.press("F2")
+    expect(value_field(page)).to_have_value("name 5")
+    press(page, "Cancel")
+    page.get_by_label("Select notes/5", exact=True).click(modifiers=["Shift"])
+    expect(page.get_by_role("group", name="Selection")).to_contain_text("3 documents selected")

@@ -51,5 +51,6 @@ test("a duration is read back as it was, also zero", () => {
   }
   assert.equal(parseTimespan("The age", ""), null);
   assert.throws(() => parseTimespan("The age", "6M"), /minutes or months/);
+  assert.throws(() => parseTimespan("The age", "6m"), /minutes or months/);
   assert.throws(() => parseTimespan("The age", "5 ms"), /The age must be a duration/);
 });

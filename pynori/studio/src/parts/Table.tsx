@@ -136,6 +136,9 @@ function neighbourOf(cell: HTMLTableCellElement, key: string): Element | null | 
   if (key === "ArrowDown") return cell.parentElement!.nextElementSibling?.children[cell.cellIndex];
 }
 
+/** The cell of the last click. Rows may move between the two clicks of a double click. */
+let clickedCell: WeakRef<Element> | undefined;
+
 /** Returns the event handlers that let mouse and keyboard act on cells. `at` gives the row at an index. */
 function cellHandlers(exploring: Exploring, columns: Column[], at: (index: number) => JsonObject | undefined) {
   const cellOf = (event: Event) => (event.target as Element).closest<HTMLTableCellElement>("td[tabindex]");
@@ -152,6 +155,9 @@ function cellHandlers(exploring: Exploring, columns: Column[], at: (index: numbe
     const cell = cellOf(event);
     const target = event.target as HTMLElement;
     if (!cell || target.closest("a")) return;
+    const isSameCell = clickedCell?.deref() === cell;
+    clickedCell = new WeakRef(cell);
+    if (event.detail > 1 && !isSameCell) return;
     const isEdit = target.dataset.action === "edit" || event.detail > 1;
     const isSelectingText = !isEdit && cell.contains(getSelection()!.anchorNode) && !getSelection()!.isCollapsed;
     if (!isSelectingText) act(isEdit ? "edit" : "menu", cell);
@@ -282,6 +288,26 @@ function Title({ column: { title, kind }, sorting, onMenu, onWidth }: TitleProps
   );
 }
 
+const idOf = (row?: JsonObject) => row && metadata(row, "@id");
+
+/** The row that was ticked last, and where it was then. */
+interface Anchor {
+  index: number;
+  id?: string;
+}
+
+const ANCHOR_MOVE_MAX = 500; // rows
+
+/** Returns where the anchor is now, since writes move rows. It returns undefined if another row has taken its place. */
+function positionOf({ index, id }: Anchor, at: (index: number) => JsonObject | undefined): number | undefined {
+  if (id === undefined) return index;
+  for (let distance = 0; distance <= ANCHOR_MOVE_MAX; distance++) {
+    const position = [index + distance, index - distance].find((near) => near >= 0 && idOf(at(near)) === id);
+    if (position !== undefined) return position;
+  }
+  return at(index) ? undefined : index;
+}
+
 export function Table(props: Props) {
   const { rows, source, selection, exploring, hasLinks = true } = props;
   const { columns, leftOut } = useColumns(props);
@@ -290,7 +316,7 @@ export function Table(props: Props) {
   const [{ top, view }, setSight] = useState({ top: 0, view: innerHeight });
   const panel = useRef<HTMLElement>(null);
   const startRow = useMemo(() => source?.start ?? 0, [source?.listKey]);
-  const anchor = useRef(0); // the row that was ticked last
+  const anchor = useRef<Anchor>({ index: 0 });
   const [skippedCount, setSkippedCount] = useState(0); // rows of the last range that were not loaded
   useEffect(() => setSkippedCount(0), [source?.listKey]);
   const total = source?.total ?? rows.length;
@@ -307,6 +333,15 @@ export function Table(props: Props) {
   const isId = useIsId();
   const gap = (height: number) => height >= 1 && <tr aria-hidden style={{ height: `${height}px` }} />;
 
+  // The focus and a pressed mouse button stay with an element, so each document keeps its own while rows move.
+  const drawnIds = new Set<string>();
+  function keyOf(row: JsonObject | undefined, index: number): string {
+    const id = exploring && idOf(row);
+    if (!id || drawnIds.has(id)) return `position ${index}`;
+    drawnIds.add(id);
+    return `id ${id}`;
+  }
+
   function onScroll() {
     setSight({ top: panel.current!.scrollTop, view: panel.current!.clientHeight });
     source?.onTop(Math.round(panel.current!.scrollTop * rowsByPixel()));
@@ -314,8 +349,8 @@ export function Table(props: Props) {
 
   /** With Shift, a click also takes the loaded rows since the last click. */
   function rangeTo(index: number, { shiftKey }: MouseEvent): JsonObject[] {
-    const from = shiftKey ? anchor.current : index;
-    anchor.current = index;
+    const from = (shiftKey ? positionOf(anchor.current, at) : undefined) ?? index;
+    anchor.current = { index, id: idOf(at(index)) };
     const range = Array.from({ length: Math.abs(index - from) + 1 }, (_, step) => at(Math.min(from, index) + step));
     const loaded = range.filter((row) => row !== undefined);
     setSkippedCount(range.length - loaded.length);
@@ -382,7 +417,7 @@ export function Table(props: Props) {
             {gap(above)}
             {Array.from({ length }, (_, step) => [at(first + step), first + step] as const).map(([row, index]) => (
               <tr
-                key={index}
+                key={keyOf(row, index)}
                 aria-rowindex={index + 2}
                 aria-current={row && metadata(row, "@id") === exploring?.currentId}
               >

@@ -2,12 +2,13 @@
 
 import { useContext, useMemo, useRef, useState } from "preact/hooks";
 import { count, counted } from "../../format";
+import { type JsonObject, metadata } from "../../json";
 import { Action } from "../../parts/Action";
 import { BulkOperation } from "../../parts/BulkChange";
 import { Empty, Heading, KnownCollections, Pending } from "../../parts/basics";
 import type { Started } from "../../parts/Operation";
 import { linkWithin, paging, route } from "../../route";
-import { databasePath, useAnswer } from "../../server";
+import { databasePath, POLL_MS, refresh, useAnswer } from "../../server";
 import { may } from "../../session";
 import { confirmDiscarding } from "../../unsaved";
 import { Actions } from "../explorer/Actions";
@@ -18,7 +19,7 @@ import { Rows } from "../explorer/Rows";
 import { EVERYTHING, hasConditions, needsQuery, readSelection, type Selection } from "../explorer/selection";
 import { type Edit, ValueEditor } from "../explorer/ValueEditor";
 import { sampleCall } from "../start/creating";
-import { listing, PAGE_SIZE, type Page, useWrites } from "./pagesOf";
+import { listing, PAGE_SIZE, type Page } from "./pagesOf";
 import "../explorer/explorer.css";
 
 /** Says that there are no documents. If the whole database is empty, it offers sample data. */
@@ -111,12 +112,12 @@ interface Props {
   selection: Selection;
 }
 
-/** Fetches the newest documents of a collection, and again when their number or `version` changes. */
-function useSample({ database, collection, selection }: Props, version: string) {
+/** Fetches the newest documents of a collection, and again when their number changes. */
+function useSample({ database, collection, selection }: Props) {
   const known = useContext(KnownCollections);
   const isNamed = ([name]: [string, number]) => name.toLowerCase() === collection?.toLowerCase();
   const knownCount = collection ? Object.entries(known?.Collections ?? {}).find(isNamed)?.[1] : known?.CountOfDocuments;
-  const answer = useAnswer<Page>(listing(database, collection, 0, PAGE_SIZE), undefined, `${knownCount} ${version}`);
+  const answer = useAnswer<Page>(listing(database, collection, 0, PAGE_SIZE), undefined, knownCount);
   // A table that opens scrolled down has to know its length, and a query whether the collection is large.
   const waitsForCount = paging().start > 0 || needsQuery(selection);
   const newest = answer.value?.Results ?? [];
@@ -125,17 +126,36 @@ function useSample({ database, collection, selection }: Props, version: string) 
   return { answer, sample, documentCount: hasAll ? newest.length : Math.max(knownCount ?? 0, newest.length) };
 }
 
+const versionOf = (newestFirst?: JsonObject[]) => metadata(newestFirst?.[0] ?? null, "@change-vector");
+
+/**
+ * Says that a document has been updated since the table was loaded. The table is not reloaded by itself, because on a
+ * busy collection its rows would never stand still. For the same reason, this note is below it.
+ */
+function UpdateNote({ exploration: { database, subject, version } }: { exploration: Exploration }) {
+  const newest = useAnswer<Page>(listing(database, subject.collection, 0, 1), POLL_MS).value?.Results;
+  if (!newest || versionOf(newest) === version) return null;
+  return (
+    <div class="note warning bar" aria-live="polite">
+      <span class="grow">
+        Documents have changed since this table was loaded. Rows may be old, missing or repeated.
+      </span>
+      <button type="button" onClick={refresh}>
+        Load them again
+      </button>
+    </div>
+  );
+}
+
 function Collection(props: Props) {
   const { database, collection, selection } = props;
-  const [version, setVersion] = useState("");
-  const { answer, sample, documentCount } = useSample(props, version);
+  const { answer, sample, documentCount } = useSample(props);
   const subject = useMemo(() => subjectOf(collection, sample ?? []), [sample]);
-  const exploration: Exploration = { database, subject, selection, documentCount, version };
+  const exploration: Exploration = { database, subject, selection, documentCount, version: versionOf(sample) };
   const queried = useFirstPage(sample?.length ? exploration : { ...exploration, selection: EVERYTHING });
   const page: Page | undefined = needsQuery(selection)
     ? queried.value
     : { Results: sample, TotalResults: documentCount };
-  useWrites(database, collection, needsQuery(selection) ? queried.value : answer.value, setVersion);
   const indexing = useIndexing(exploration, page);
   const rows = useMemo(() => page?.Results?.slice(0, selection.limit), [page?.Results, selection.limit]);
   // While a query runs, the table has a page of empty rows.
@@ -175,6 +195,7 @@ function Collection(props: Props) {
           onEdit={values.open}
         />
       )}
+      {sample && sample.length > 0 && <UpdateNote key={exploration.version} exploration={exploration} />}
       {values.editor}
     </>
   );

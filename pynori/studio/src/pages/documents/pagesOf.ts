@@ -1,7 +1,7 @@
 // Feeds a table of any length with the documents of a collection or of a query. Only the visible pages are fetched and kept.
-import { useEffect, useRef, useState } from "preact/hooks";
-import { type JsonObject, member, metadata } from "../../json";
-import { ask, type Call, databasePath, POLL_MS, refreshes, useAnswer } from "../../server";
+import { useEffect, useState } from "preact/hooks";
+import { type JsonObject, member } from "../../json";
+import { ask, type Call, databasePath, POLL_MS, refreshes } from "../../server";
 
 export const PAGE_SIZE = 100;
 const SCROLL_PAUSE_MS = 60;
@@ -40,26 +40,6 @@ function withUnusual(kept: JsonObject[], usual: JsonObject[], rows: JsonObject[]
   // The filter adds each row's field names to `names`, and keeps the row if the set has grown.
   const added = rows.filter((row) => names.size < Object.keys(row).reduce((all, name) => all.add(name), names).size);
   return added.length && kept.length < UNUSUAL_MAX ? [...kept, ...added] : kept;
-}
-
-/**
- * Follows the writes to a collection by polling its newest document, and calls `onVersion` with its change vector.
- * The next call waits until `shown` has been fetched again, so that constant writes do not cancel every slow query.
- */
-export function useWrites(
-  database: string,
-  collection: string | undefined,
-  shown: unknown,
-  onVersion: (version: string) => void,
-) {
-  const newest = useAnswer<Page>(listing(database, collection, 0, 1), POLL_MS).value?.Results?.[0];
-  const version = newest ? metadata(newest, "@change-vector") : "";
-  const last = useRef<{ version: string; shown?: unknown }>({ version: "" });
-  useEffect(() => {
-    if (version === last.current.version || !shown || shown === last.current.shown) return;
-    last.current = { version, shown };
-    onVersion(version);
-  }, [version, shown]);
 }
 
 interface LoadedPage {

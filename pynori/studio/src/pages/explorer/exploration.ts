@@ -21,7 +21,7 @@ export interface Exploration {
   selection: Selection;
   /** The number of documents in the whole collection. */
   documentCount: number;
-  /** Changes after a write to the collection, which may move rows from one page to another. */
+  /** The change vector of the newest document that the table knows. All its pages are fetched again when it changes. */
   version: string;
 }
 

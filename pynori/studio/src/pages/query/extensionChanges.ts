@@ -33,7 +33,7 @@ function sentenceOf({ Action, DocumentId, Name, Arguments: [first, second] }: Ex
     case "copyMissingAttachment":
       return `It would NOT store the attachment ${subject}, because ${first} has no attachment ${second} at that step.`;
     case "del":
-      return `It would delete ${DocumentId}, with the attachments, counters and time series that it has at that step.`;
+      return `It would delete ${DocumentId} if it exists at that step, with its attachments, counters and time series.`;
     case "appendSeries":
       return `It would set the entry at ${timeOf(first)} in the time series ${subject} to ${second}.`;
     case "incrementSeries":
