@@ -473,3 +473,19 @@ def test_the_focus_and_a_range_stay_with_their_documents_when_rows_move(page, sc
     press(page, "Cancel")
     page.get_by_label("Select notes/5", exact=True).click(modifiers=["Shift"])
     expect(page.get_by_role("group", name="Selection")).to_contain_text("3 documents selected")
+
+
+def test_the_beginning_of_a_value_finds_it_whatever_its_punctuation(page, scenario, db):
+    beginnings = {
+        "order_shipped": "order_ship",
+        "report_final.pdf": "report_final.p",
+        "Smith,John": "Smith,Jo",
+        "user:admin|x1_y2": "user:admin|x1_y",
+        "U.S.S.R.": "U.S.S",
+        "not_paid": "not_pa",
+    }
+    put_notes(scenario, db, [(f"n{number}", {"V": value}) for number, value in enumerate(beginnings)])
+    for number, beginning in enumerate(beginnings.values()):
+        explore(page, scenario, db, search=beginning)
+        expect(ids(page), beginning).to_have_text([f"n{number}"])
+    expect(page.get_by_text("cannot find very common English words: not.")).to_be_visible()

@@ -93,32 +93,42 @@ function during(field: string, period: string): string {
   return `${field} between '${year}-${month ?? "01"}-${day ?? "01"}' and '${year}-${lastMonth}-${lastDay}T23:59:59.9999999'`;
 }
 
-/** Returns the words of a search that no index holds. They are left out of the query, unless there are no others. */
-export const ignoredWordsOf = (text: string) => wordsOf(text).filter((word) => STOP_WORDS.has(word.toLowerCase()));
+const isStopWord = (word: string) => STOP_WORDS.has(word.toLowerCase());
+
+/** Splits a word such as not_paid at its punctuation. */
+const partsOf = (word: string) => word.match(/[\p{L}\p{M}\p{N}]+/gu) ?? [];
+
+/** Returns the words of a search, and the parts of its words, that no index holds. */
+export const ignoredWordsOf = (text: string) => partsOf(text).filter(isStopWord);
+
+/** Matches where a token of the index may begin within a word: after punctuation, and beside Chinese or Japanese. */
+const TOKEN_START = /(?<=[^\p{L}\p{M}\p{N}]|[\p{sc=Han}\p{sc=Hira}\p{sc=Kana}])(?=[\p{L}\p{N}])/gu;
+const ACRONYM = /^(\p{L}\.)+\p{L}?$/u; // the index has U.S.A. without its dots
+const TOKEN_STARTS_MAX = 6; // the last ones of a word, which bounds the size of the query
 
 /**
- * Writes a word for `search()`. The index splits a word such as wi-fi, or one in Chinese. A quoted term is split in the
- * same way but takes no wildcard, so such a word is looked for in both forms.
+ * Returns conditions, of which one holds if a field has the word, or with the `ending` "*" a word that begins with it.
+ *
+ * The index splits order_shipped, but not a1_b2, so the beginning of a word does not tell where its last token starts.
+ * Each possible start is tried. The server splits what is before it, as it does with every quoted term.
  */
-function termOf(word: string, ending: string): string {
-  if (/^[a-z\d]+$/i.test(word)) return word + ending;
-  return ending ? `${word}${ending} "${word}"` : `"${word}"`;
-}
-
-/** Returns conditions, of which one holds if a field has the word. */
 function waysToFind(field: string, word: string, ending: string): string[] {
   const searchFor = (term: string) => `search(${field}, ${literal(term)})`;
-  const whole = searchFor(termOf(word, ending));
-  // The beginning of a word that the index splits, such as Jean-L, is found only by its parts.
-  const parts = word.split(/[-/]/).filter((part) => part && !STOP_WORDS.has(part.toLowerCase()));
-  if (!ending || parts.length < 2) return [whole];
-  const terms = parts.map((part, index) => termOf(part, index === parts.length - 1 ? ending : ""));
-  return [whole, `(${terms.map(searchFor).join(" and ")})`];
+  if (/^[a-z\d]+$/i.test(word)) return [searchFor(word + ending)];
+  if (!ending) return [searchFor(`"${word}"`)];
+  const starts = [...word.matchAll(TOKEN_START)].map((match) => match.index).slice(-TOKEN_STARTS_MAX);
+  const byLastToken = starts.map((start) => {
+    const before = word.slice(0, start);
+    const last = searchFor(word.slice(start) + ending);
+    return partsOf(before).every(isStopWord) ? last : `(${searchFor(`"${before}"`)} and ${last})`;
+  });
+  const asAcronym = ACRONYM.test(word) ? [searchFor(word.replaceAll(".", "") + ending)] : [];
+  return [searchFor(`${word}${ending} "${word}"`), ...byLastToken, ...asAcronym];
 }
 
 /** Requires each word of the text in one of the fields. With the `ending` "*", the beginning of a word is enough. */
 function search(fields: string[], text: string, ending: string): string {
-  const significant = wordsOf(text).filter((word) => !STOP_WORDS.has(word.toLowerCase()));
+  const significant = wordsOf(text).filter((word) => !isStopWord(word));
   const words = significant.length ? significant : wordsOf(text);
   if (!words.length || !fields.length) return "false";
   const conditions = words.map((word) => {
