@@ -482,8 +482,14 @@ def test_the_beginning_of_a_value_finds_it_whatever_its_punctuation(page, scenar
         "Smith,John": "Smith,Jo",
         "user:admin|x1_y2": "user:admin|x1_y",
         "U.S.S.R.": "U.S.S",
+        "acme.com": "acme.com",
+        "10.5": "10.5",
+        "AT&T": "AT&T",
+        "a.smith@x.org": "a.smith@x.org",
         "not_paid": "not_pa",
     }
+    near_misses = ["Acme Computers", "10 boxes at 50 each", "Tesla", "smith@x.org"]
+    put_notes(scenario, db, [(f"other{number}", {"V": value}) for number, value in enumerate(near_misses)])
     put_notes(scenario, db, [(f"n{number}", {"V": value}) for number, value in enumerate(beginnings)])
     for number, beginning in enumerate(beginnings.values()):
         explore(page, scenario, db, search=beginning)

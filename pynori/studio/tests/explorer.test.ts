@@ -4,6 +4,7 @@ import { test } from "node:test";
 import { ExactNumber, type Json, parse, stringify } from "../src/json";
 import { subjectOf, wholeQuery } from "../src/pages/explorer/queries";
 import { argumentsOf, EVERYTHING, readSelection, type Selection } from "../src/pages/explorer/selection";
+import { tokensOf } from "../src/pages/explorer/tokens";
 import { guardedText, jsonOf, stepsOf, typedOf, withTextAt } from "../src/pages/explorer/values";
 import { orderCaveats } from "../src/pages/explorer/wording";
 import { compareValues, textOf } from "../src/parts/columns";
@@ -64,4 +65,20 @@ test("one value is replaced, and its array guards it", () => {
 test("an order that the server rounds is pointed out", () => {
   assert.deepEqual(orderCaveats([new ExactNumber("9223372036854775807"), 1.5, null, undefined]), []);
   assert.match(orderCaveats([new ExactNumber("18446744073709551617")])[0], /beyond 64 bits/);
+});
+
+test("a word is split as the server's standard analyzer splits it", () => {
+  const expected = {
+    "order_shipped,now": ["order", "shipped", "now"],
+    "INV-2024-001": ["INV-2024-001"],
+    "a-b-c1": ["a", "b-c1"],
+    "will.smith@x.org:O’Brien": ["will.smith@x.org", "O’Brien"],
+    "AT&T東京": ["AT&T", "東", "京"],
+  };
+  for (const [word, tokens] of Object.entries(expected)) {
+    assert.deepEqual(
+      tokensOf(word).map((token) => token.text),
+      tokens,
+    );
+  }
 });

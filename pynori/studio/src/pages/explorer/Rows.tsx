@@ -166,7 +166,7 @@ export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdi
           {selection.search && (
             <p>
               The search covers only these fields, which the newest documents have: {searchedPaths(subject).join(", ")}.
-              For another field, add a filter that looks for words. A code such as INV-2024-001, a file name or an
+              For another field, add a filter that looks for words. A code such as INV-2024-001, a host name or an
               e-mail address is one word, and is found only by its beginning.
             </p>
           )}

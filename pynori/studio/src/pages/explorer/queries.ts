@@ -5,6 +5,7 @@ import { type FieldSummary, fieldsOf, isTimestamp } from "../../fields";
 import { queryOf, quoted } from "../../format";
 import { type Json, type JsonObject, stringify } from "../../json";
 import { type Filter, isQueryable, type Selection, wordsOf } from "./selection";
+import { isStopWord, mayBeginToken, tokensOf } from "./tokens";
 import { NUMBER } from "./values";
 
 const SEARCHED_FIELDS_MAX = 24;
@@ -14,13 +15,6 @@ const PREPARED_LENGTH_MAX = 100; // characters; longer strings are seldom sorted
 const PLAIN_PATH = /^[A-Za-z_]\w*(\[\])*(\.[A-Za-z_]\w*(\[\])*)*$/;
 const KEYWORDS =
   /^(all|and|as|asc|between|by|desc|distinct|false|filter|from|group|in|include|limit|load|not|null|offset|or|order|select|true|update|where)$/i;
-/** The words that the server's standard analyzer leaves out of an index. */
-const STOP_WORDS = new Set(
-  (
-    "a an and are as at be but by for if in into is it no not of on or such that the their then there these they " +
-    "this to was will with"
-  ).split(" "),
-);
 const METADATA_FIELDS = new Map([
   ["@id", "id()"],
   ["@collection", "@metadata.@collection"],
@@ -93,34 +87,32 @@ function during(field: string, period: string): string {
   return `${field} between '${year}-${month ?? "01"}-${day ?? "01"}' and '${year}-${lastMonth}-${lastDay}T23:59:59.9999999'`;
 }
 
-const isStopWord = (word: string) => STOP_WORDS.has(word.toLowerCase());
+/** Returns the words of a search, and the parts of words such as not_paid, that no index holds. */
+export const ignoredWordsOf = (text: string) =>
+  wordsOf(text)
+    .flatMap(tokensOf)
+    .map((token) => token.text)
+    .filter(isStopWord);
 
-/** Splits a word such as not_paid at its punctuation. */
-const partsOf = (word: string) => word.match(/[\p{L}\p{M}\p{N}]+/gu) ?? [];
-
-/** Returns the words of a search, and the parts of its words, that no index holds. */
-export const ignoredWordsOf = (text: string) => partsOf(text).filter(isStopWord);
-
-/** Matches where a token of the index may begin within a word: after punctuation, and beside Chinese or Japanese. */
-const TOKEN_START = /(?<=[^\p{L}\p{M}\p{N}]|[\p{sc=Han}\p{sc=Hira}\p{sc=Kana}])(?=[\p{L}\p{N}])/gu;
 const ACRONYM = /^(\p{L}\.)+\p{L}?$/u; // the index has U.S.A. without its dots
-const TOKEN_STARTS_MAX = 6; // the last ones of a word, which bounds the size of the query
+const TOKEN_STARTS_MAX = 4; // the last ones of a word, since each makes the query longer
 
 /**
  * Returns conditions, of which one holds if a field has the word, or with the `ending` "*" a word that begins with it.
  *
- * The index splits order_shipped, but not a1_b2, so the beginning of a word does not tell where its last token starts.
- * Each possible start is tried. The server splits what is before it, as it does with every quoted term.
+ * The index splits order_shipped, but not order_shipped2, so the rest of a word may join its last tokens into one.
+ * Each of them is tried as the start of the last token. The server splits what is before it, like every quoted term.
  */
 function waysToFind(field: string, word: string, ending: string): string[] {
   const searchFor = (term: string) => `search(${field}, ${literal(term)})`;
   if (/^[a-z\d]+$/i.test(word)) return [searchFor(word + ending)];
   if (!ending) return [searchFor(`"${word}"`)];
-  const starts = [...word.matchAll(TOKEN_START)].map((match) => match.index).slice(-TOKEN_STARTS_MAX);
-  const byLastToken = starts.map((start) => {
-    const before = word.slice(0, start);
+  const tokens = tokensOf(word);
+  const lastTokens = tokens.filter(({ start }) => start > 0 && mayBeginToken(word.slice(start)));
+  const byLastToken = lastTokens.slice(-TOKEN_STARTS_MAX).map(({ start }) => {
     const last = searchFor(word.slice(start) + ending);
-    return partsOf(before).every(isStopWord) ? last : `(${searchFor(`"${before}"`)} and ${last})`;
+    const needsBefore = tokens.some((token) => token.start < start && !isStopWord(token.text));
+    return needsBefore ? `(${searchFor(`"${word.slice(0, start)}"`)} and ${last})` : last;
   });
   const asAcronym = ACRONYM.test(word) ? [searchFor(word.replaceAll(".", "") + ending)] : [];
   return [searchFor(`${word}${ending} "${word}"`), ...byLastToken, ...asAcronym];

@@ -1,0 +1,56 @@
+// Splits a word as the server's standard analyzer does, so that a search for its beginning finds the terms of the index.
+
+/** The words that the analyzer leaves out of an index. */
+const STOP_WORDS = new Set(
+  (
+    "a an and are as at be but by for if in into is it no not of on or such that the their then there these they " +
+    "this to was will with"
+  ).split(" "),
+);
+
+const IDEOGRAPH = String.raw`[\p{sc=Han}\p{scx=Hira}\p{scx=Kana}]`;
+const LETTER = String.raw`(?:(?!${IDEOGRAPH})[\p{L}\p{M}])`;
+const SIGN = String.raw`(?:${LETTER}|\p{N})`;
+const WORD = `${SIGN}+`;
+const WITH_DIGIT = String.raw`(?=${LETTER}*\p{N})${WORD}`;
+const JOINT = "[-_/.,]";
+
+/** The kinds of tokens. The longest match wins. */
+const PATTERNS = [
+  IDEOGRAPH,
+  String.raw`${WORD}(?:\.${WORD})*`, // a word or a host name
+  `${LETTER}+(?:['’]${LETTER}+)+(?!${SIGN})`, // O'Brien
+  `${LETTER}+[&@]${LETTER}+(?!${SIGN})`, // AT&T
+  `${WORD}(?:[-_.]${WORD})*@${WORD}(?:[-.]${WORD})+`, // an e-mail address
+  // In a number or a code, every other part has a digit.
+  `${WORD}(?:${JOINT}${WITH_DIGIT}(?:${JOINT}${WORD}${JOINT}${WITH_DIGIT})*(?:${JOINT}${WORD})?)`,
+  `${WITH_DIGIT}(?:${JOINT}${WORD}${JOINT}${WITH_DIGIT})*(?:${JOINT}${WORD})?`,
+].map((pattern) => new RegExp(pattern, "uy"));
+
+const MAY_BEGIN_TOKEN = new RegExp(`^(?:${SIGN}|${JOINT}|[&@'’])+$`, "u");
+
+export interface Token {
+  text: string;
+  start: number;
+}
+
+export function tokensOf(word: string): Token[] {
+  const tokens: Token[] = [];
+  for (let start = 0; start < word.length; ) {
+    let text = "";
+    for (const pattern of PATTERNS) {
+      pattern.lastIndex = start;
+      const match = pattern.exec(word)?.[0] ?? "";
+      if (match.length > text.length) text = match;
+    }
+    if (text) tokens.push({ text, start });
+    start += text.length || 1;
+  }
+  return tokens;
+}
+
+/** Tells whether no index holds a token. The analyzer removes the ending of "it's" first. */
+export const isStopWord = (token: string) => STOP_WORDS.has(token.toLowerCase().replace(/['’]s$/, ""));
+
+/** Tells whether a text could be the beginning of a single token, as a-b is of a-b1. */
+export const mayBeginToken = (text: string) => MAY_BEGIN_TOKEN.test(text);
