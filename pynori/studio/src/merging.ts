@@ -27,12 +27,19 @@ function itemsByKey(text: Text, itemKey: string): Members | undefined {
   return new Map(items.map((item, index) => [keys[index], item]));
 }
 
-/** Returns the items of the first array, and then those of the others that it lacks. */
+/** Returns the items of the first array, and then those of the others that it lacks or has less often. */
 function unite([first, ...others]: string[]): string {
   const items = itemsOf(first);
-  const known = new Set(items);
-  const added = new Set(others.flatMap(itemsOf).filter((item) => !known.has(item)));
-  return `[${[...items, ...added]}]`;
+  for (const other of others) {
+    const unmatched = new Map<string, number>();
+    for (const item of items) unmatched.set(item, (unmatched.get(item) ?? 0) + 1);
+    for (const item of itemsOf(other)) {
+      const count = unmatched.get(item) ?? 0;
+      if (count) unmatched.set(item, count - 1);
+      else items.push(item);
+    }
+  }
+  return `[${items}]`;
 }
 
 /** Merges valid JSON texts. Without a base, every member is kept, and arrays are united. */

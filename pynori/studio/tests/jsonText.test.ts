@@ -2,6 +2,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { itemsOf, jsonProblem, membersOf, pretty } from "../src/jsonText";
+import { mergeTexts } from "../src/merging";
 import { differences, withValue } from "../src/pages/conflicts/choices";
 import { editable, mergeVersions, newIdLike, requireJsonObject } from "../src/pages/documents/stored";
 
@@ -86,4 +87,11 @@ test("versions differ in their values, not in their layout", () => {
 test("choosing a value sets or removes one nested field", () => {
   assert.equal(compact(withValue('{"a":{"b":1},"c":1.0}', ["a", "b"], "2")), '{"a":{"b":2},"c":1.0}');
   assert.equal(compact(withValue('{"a":{"b":1},"c":1.0}', ["a", "b"])), '{"a":{},"c":1.0}');
+});
+
+test("united arrays keep repeated items, whichever version is the latest", () => {
+  const united = (...versions: string[]) => JSON.parse(mergeTexts(versions).text);
+  assert.deepEqual(united("[50]", "[50, 50]"), [50, 50]);
+  assert.deepEqual(united("[50, 50]", "[50]"), [50, 50]);
+  assert.deepEqual(united("[1, 3, 3]", "[1, 1, 2]", "[2, 2, 3]"), [1, 3, 3, 1, 2, 2]);
 });

@@ -102,6 +102,7 @@ function Previewed({ preview, types, onAdvice }: { preview: Preview; types: Valu
         <p class="quiet">
           {facts.filter(Boolean).join(" · ")} · {preview.IsWholeFile ? "" : "more than "}
           {counted(preview.RowsRead, "row")}. Nothing is stored yet.
+          {!preview.IsWholeFile && " Later rows may change a detected type, or be rejected."}
         </p>
       </div>
       {rows.length > 0 && (
