@@ -482,6 +482,8 @@ def test_the_beginning_of_a_value_finds_it_whatever_its_punctuation(page, scenar
         "Smith,John": "Smith,Jo",
         "user:admin|x1_y2": "user:admin|x1_y",
         "U.S.S.R.": "U.S.S",
+        "【SALE】shoes": "【SAL",
+        "CO₂-Ausstoß": "CO₂-Aus",
         "acme.com": "acme.com",
         "10.5": "10.5",
         "AT&T": "AT&T",

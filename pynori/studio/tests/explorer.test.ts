@@ -67,7 +67,7 @@ test("an order that the server rounds is pointed out", () => {
   assert.match(orderCaveats([new ExactNumber("18446744073709551617")])[0], /beyond 64 bits/);
 });
 
-test("a word is split as the server's standard analyzer splits it", () => {
+test("a word is split at punctuation, except within codes, addresses and names", () => {
   const expected = {
     "order_shipped,now": ["order", "shipped", "now"],
     "INV-2024-001": ["INV-2024-001"],

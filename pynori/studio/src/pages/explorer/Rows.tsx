@@ -166,8 +166,9 @@ export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdi
           {selection.search && (
             <p>
               The search covers only these fields, which the newest documents have: {searchedPaths(subject).join(", ")}.
-              For another field, add a filter that looks for words. A code such as INV-2024-001, a host name or an
-              e-mail address is one word, and is found only by its beginning.
+              For another field, add a filter that looks for words. Parts that are joined by dots or beside digits, as
+              in report.pdf, invoices/2024 or INV-20-1, are one word, as is an e-mail address. Such a word is found only
+              by its beginning.
             </p>
           )}
           {selection.filters.length > 0 && (

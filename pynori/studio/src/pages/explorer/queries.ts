@@ -95,7 +95,7 @@ export const ignoredWordsOf = (text: string) =>
     .filter(isStopWord);
 
 const ACRONYM = /^(\p{L}\.)+\p{L}?$/u; // the index has U.S.A. without its dots
-const TOKEN_STARTS_MAX = 4; // the last ones of a word, since each makes the query longer
+const TOKEN_STARTS_MAX = 6; // the last ones of a word, since each makes the query longer
 
 /**
  * Returns conditions, of which one holds if a field has the word, or with the `ending` "*" a word that begins with it.

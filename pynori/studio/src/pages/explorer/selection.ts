@@ -41,7 +41,7 @@ export const takesValue = (operator: Operator) => operator !== "missing" && oper
 export const isQueryable = (path: string) => path !== "" && path !== "@content";
 
 /** Returns the words of a search, without the characters that have a meaning in the server's `search()`. */
-export const wordsOf = (text: string) => text.split(/[\s"*?\\]+/).filter((word) => /[\p{L}\p{N}]/u.test(word));
+export const wordsOf = (text: string) => text.split(/[\s"*?\\]+/).filter((word) => /[\p{L}\p{Nd}]/u.test(word));
 
 function isPeriod(value: Json | undefined): boolean {
   if (typeof value !== "string" || !PERIOD.test(value)) return false;

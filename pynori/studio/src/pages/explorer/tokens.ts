@@ -8,11 +8,12 @@ const STOP_WORDS = new Set(
   ).split(" "),
 );
 
-const IDEOGRAPH = String.raw`[\p{sc=Han}\p{scx=Hira}\p{scx=Kana}]`;
-const LETTER = String.raw`(?:(?!${IDEOGRAPH})[\p{L}\p{M}])`;
-const SIGN = String.raw`(?:${LETTER}|\p{N})`;
+/** A Chinese or Japanese letter, which is a token of its own. */
+const IDEOGRAPH = String.raw`(?=\p{L})[\u3040-\u312f\u31f0-\u31ff\u3400-\u4dbf\u4e00-\u9fff\uf900-\ufaff\uff66-\uff9f\u{1aff0}-\u{1b16f}\u{20000}-\u{3ffff}]`;
+const LETTER = String.raw`(?:(?!${IDEOGRAPH})[\p{L}\p{Mn}\p{Mc}])`;
+const SIGN = String.raw`(?:${LETTER}|\p{Nd})`;
 const WORD = `${SIGN}+`;
-const WITH_DIGIT = String.raw`(?=${LETTER}*\p{N})${WORD}`;
+const WITH_DIGIT = String.raw`(?=${LETTER}*\p{Nd})${WORD}`;
 const JOINT = "[-_/.,]";
 
 /** The kinds of tokens. The longest match wins. */
