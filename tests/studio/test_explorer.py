@@ -484,6 +484,7 @@ def test_the_beginning_of_a_value_finds_it_whatever_its_punctuation(page, scenar
         "U.S.S.R.": "U.S.S",
         "【SALE】shoes": "【SAL",
         "CO₂-Ausstoß": "CO₂-Aus",
+        "root@web01": "root@web",
         "acme.com": "acme.com",
         "10.5": "10.5",
         "AT&T": "AT&T",

@@ -166,9 +166,8 @@ export function Rows({ exploration, sample, rows, total, notice, obstacle, onEdi
           {selection.search && (
             <p>
               The search covers only these fields, which the newest documents have: {searchedPaths(subject).join(", ")}.
-              For another field, add a filter that looks for words. Parts that are joined by dots or beside digits, as
-              in report.pdf, invoices/2024 or INV-20-1, are one word, as is an e-mail address. Such a word is found only
-              by its beginning.
+              For another field, add a filter that looks for words. A name such as report.pdf, a code such as
+              INV-2024-001 and an e-mail address are one word each, and are found only by their beginning.
             </p>
           )}
           {selection.filters.length > 0 && (

@@ -95,7 +95,11 @@ export const ignoredWordsOf = (text: string) =>
     .filter(isStopWord);
 
 const ACRONYM = /^(\p{L}\.)+\p{L}?$/u; // the index has U.S.A. without its dots
+const JOINED_LETTERS = /^(.*\p{L})[&@'’](\p{L}+)$/u;
 const TOKEN_STARTS_MAX = 6; // the last ones of a word, since each makes the query longer
+
+/** Writes the terms for a token that begins with this text. */
+const beginningOf = (text: string) => (ACRONYM.test(text) ? `${text}* ${text.replaceAll(".", "")}*` : `${text}*`);
 
 /**
  * Returns conditions, of which one holds if a field has the word, or with the `ending` "*" a word that begins with it.
@@ -110,12 +114,15 @@ function waysToFind(field: string, word: string, ending: string): string[] {
   const tokens = tokensOf(word);
   const lastTokens = tokens.filter(({ start }) => start > 0 && mayBeginToken(word.slice(start)));
   const byLastToken = lastTokens.slice(-TOKEN_STARTS_MAX).map(({ start }) => {
-    const last = searchFor(word.slice(start) + ending);
+    const last = searchFor(beginningOf(word.slice(start)));
     const needsBefore = tokens.some((token) => token.start < start && !isStopWord(token.text));
     return needsBefore ? `(${searchFor(`"${word.slice(0, start)}"`)} and ${last})` : last;
   });
-  const asAcronym = ACRONYM.test(word) ? [searchFor(word.replaceAll(".", "") + ending)] : [];
-  return [searchFor(`${word}${ending} "${word}"`), ...byLastToken, ...asAcronym];
+  // A digit after root@web would make two tokens of it.
+  const [, left, right] = JOINED_LETTERS.exec(word) ?? [];
+  if (left && tokensOf(left).some((token) => !isStopWord(token.text)))
+    byLastToken.push(`(${searchFor(`"${left}"`)} and ${searchFor(beginningOf(right))})`);
+  return [searchFor(`${beginningOf(word)} "${word}"`), ...byLastToken];
 }
 
 /** Requires each word of the text in one of the fields. With the `ending` "*", the beginning of a word is enough. */

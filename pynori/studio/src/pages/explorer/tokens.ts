@@ -21,6 +21,7 @@ const PATTERNS = [
   IDEOGRAPH,
   String.raw`${WORD}(?:\.${WORD})*`, // a word or a host name
   `${LETTER}+(?:['’]${LETTER}+)+(?!${SIGN})`, // O'Brien
+  String.raw`(?:${LETTER}\.){2,}`, // U.S.A.
   `${LETTER}+[&@]${LETTER}+(?!${SIGN})`, // AT&T
   `${WORD}(?:[-_.]${WORD})*@${WORD}(?:[-.]${WORD})+`, // an e-mail address
   // In a number or a code, every other part has a digit.
@@ -50,8 +51,11 @@ export function tokensOf(word: string): Token[] {
   return tokens;
 }
 
-/** Tells whether no index holds a token. The analyzer removes the ending of "it's" first. */
-export const isStopWord = (token: string) => STOP_WORDS.has(token.toLowerCase().replace(/['’]s$/, ""));
+/** Tells whether no index holds a token. The analyzer first removes the ending of "it's" and the dots of "I.T.". */
+export function isStopWord(token: string): boolean {
+  const term = token.endsWith(".") ? token.replaceAll(".", "") : token.replace(/['’]s$/i, "");
+  return STOP_WORDS.has(term.toLowerCase());
+}
 
 /** Tells whether a text could be the beginning of a single token, as a-b is of a-b1. */
 export const mayBeginToken = (text: string) => MAY_BEGIN_TOKEN.test(text);
