@@ -485,6 +485,8 @@ def test_the_beginning_of_a_value_finds_it_whatever_its_punctuation(page, scenar
         "【SALE】shoes": "【SAL",
         "CO₂-Ausstoß": "CO₂-Aus",
         "root@web01": "root@web",
+        "cats, and, dogs": "cats, and, do",
+        "(I.B.M.)": "(I.B",
         "acme.com": "acme.com",
         "10.5": "10.5",
         "AT&T": "AT&T",

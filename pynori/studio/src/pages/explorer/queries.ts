@@ -94,6 +94,8 @@ export const ignoredWordsOf = (text: string) =>
     .map((token) => token.text)
     .filter(isStopWord);
 
+const hasIndexedToken = (word: string) => tokensOf(word).some((token) => !isStopWord(token.text));
+
 const ACRONYM = /^(\p{L}\.)+\p{L}?$/u; // the index has U.S.A. without its dots
 const JOINED_LETTERS = /^(.*\p{L})[&@'’](\p{L}+)$/u;
 const TOKEN_STARTS_MAX = 6; // the last ones of a word, since each makes the query longer
@@ -120,14 +122,14 @@ function waysToFind(field: string, word: string, ending: string): string[] {
   });
   // A digit after root@web would make two tokens of it.
   const [, left, right] = JOINED_LETTERS.exec(word) ?? [];
-  if (left && tokensOf(left).some((token) => !isStopWord(token.text)))
+  if (left && hasIndexedToken(left))
     byLastToken.push(`(${searchFor(`"${left}"`)} and ${searchFor(beginningOf(right))})`);
   return [searchFor(`${beginningOf(word)} "${word}"`), ...byLastToken];
 }
 
 /** Requires each word of the text in one of the fields. With the `ending` "*", the beginning of a word is enough. */
 function search(fields: string[], text: string, ending: string): string {
-  const significant = wordsOf(text).filter((word) => !isStopWord(word));
+  const significant = wordsOf(text).filter(hasIndexedToken);
   const words = significant.length ? significant : wordsOf(text);
   if (!words.length || !fields.length) return "false";
   const conditions = words.map((word) => {
