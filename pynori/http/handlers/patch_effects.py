@@ -94,10 +94,12 @@ def extension_changes(database: Database, result: PatchResult) -> list[dict[str,
             if write.kind == "put":
                 continue
             action = write.kind
-            name, *arguments = [""] if action == "del" else msgspec.json.decode(write.body)
             if action == "del":
                 attachments.delete_document(write.id)
-            elif action == "deleteAttachment":
+                changes.append({"Action": action, "DocumentId": write.id, "Name": "", "Arguments": []})
+                continue
+            name, *arguments = msgspec.json.decode(write.body)
+            if action == "deleteAttachment":
                 attachments.change(write.id, name, exists=False)
             elif action == "copyAttachment" and attachments.exists(*arguments):
                 attachments.change(write.id, name, exists=True)

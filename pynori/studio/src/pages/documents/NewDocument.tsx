@@ -80,16 +80,16 @@ function useCollectionOf(): (id?: string) => string {
   };
 }
 
-/** Shows the editor of the new document, which begins with the id and the text in `first`. */
-function Fresh({
-  database,
-  first,
-  copying,
-}: {
-  database: string;
-  first: { id: string; text: string };
+/** What a new document starts with. `copying` is the function of `copyingOf`, for a clone. */
+interface Beginning {
+  id: string;
+  text: string;
   copying?: (to: string) => object[];
-}) {
+}
+
+/** Shows the editor of the new document, which begins with the id and the text in `first`. */
+function Fresh({ database, first }: { database: string; first: Beginning }) {
+  const { copying } = first;
   const [id, setId] = useState(first.id);
   const [text, setText] = useState(first.text);
   const [copies, setCopies] = useState("true");
@@ -178,7 +178,7 @@ export function NewDocument({ database }: { database: string }) {
   const { collection = suggested } = route.value.given;
   const newest = useAnswer<{ Results: JsonObject[] }>(clone ? undefined : listing(database, collection, 0, 1));
   // The first text is set once, and does not follow later changes of the document from which it was made.
-  const first = useRef<{ id: string; text: string; copying?: (to: string) => object[] }>();
+  const first = useRef<Beginning>();
   if (clone && stored && counters.value) {
     const copying = copyingOf(clone, stored, counters.value.Counters);
     first.current ??= { id: newIdLike(clone), text: stored.text, copying };
@@ -193,7 +193,7 @@ export function NewDocument({ database }: { database: string }) {
     );
     first.current ??= { id: newId ?? `${collection.toLowerCase().replace(/^@empty$/, "documents")}/`, text };
   }
-  if (first.current) return <Fresh database={database} first={first.current} copying={first.current.copying} />;
+  if (first.current) return <Fresh database={database} first={first.current} />;
   function awaited(): Answer<unknown> {
     if (!clone) return newest;
     if (answer.status === 404) return { error: `There is no document ${clone} to clone.` };

@@ -73,7 +73,8 @@ function positionWarning(script: Script, stored?: Transform): string | undefined
   if (!stored)
     return "A new or renamed script starts from the beginning, and sends all documents of its collections. A queue, a file or an insert-only table gets them again if it has them.";
   const edited = transformOf(script);
-  const isKnown = (name: string) => stored.Collections.some((known) => known.toLowerCase() === name.toLowerCase());
+  const collections = stored.Collections ?? []; // a task that came with a database record may lack them
+  const isKnown = (name: string) => collections.some((known) => known.toLowerCase() === name.toLowerCase());
   const readsMore = !stored.ApplyToAllDocuments && (edited.ApplyToAllDocuments || !edited.Collections.every(isKnown));
   if (script.isReset || !(readsMore || edited.Script !== stored.Script)) return undefined;
   return "The script continues from its position. This change reaches earlier documents only if you apply it to all documents again.";
