@@ -25,7 +25,12 @@ def identity(target, table="lines"):
 
 
 def publications(target):
-    return target.sql("select pubname, tablename from pg_publication left join pg_publication_tables using (pubname)")
+    """Reads the catalog's tables. The view pg_publication_tables fails if a publication is dropped while it is read."""
+    return target.sql(
+        """select pubname, relname from pg_publication
+        left join pg_publication_rel on prpubid = pg_publication.oid
+        left join pg_class on pg_class.oid = prrelid"""
+    )
 
 
 def is_writable(target):
