@@ -504,6 +504,12 @@ class NodeIsPassive(Unavailable):
     code = "node_is_passive"
 
 
+class ShardMoved(Unavailable):
+    """The shard is being replaced by others, and has done nothing. A request for the whole database waits for them."""
+
+    code = "shard_moved"
+
+
 class Overloaded(Unavailable):
     """A queue is full. The caller should retry later."""
 
@@ -521,6 +527,34 @@ class OperationFailed(PynoriError):
 
     wire_name = "System.InvalidOperationException"
     code = "operation_failed"
+
+
+class ShardUnavailable(OperationFailed):
+    """The request needs a shard that no node serves now, and has written nothing. The message names the shard.
+
+    The status is not 503, because every other node would fail too, and clients would give up on all of them.
+    """
+
+    code = "shard_unavailable"
+
+
+class PartLocked(OperationFailed):
+    """A shard cannot prepare its part of a batch at once. Only nodes see this error, and they try again."""
+
+    code = "part_locked"
+
+
+class NotSupportedInSharding(OperationFailed):
+    """A sharded database cannot do this. The message says why."""
+
+    wire_name = RAVEN + "Sharding.NotSupportedInShardingException"
+    code = "not_supported_in_sharding"
+
+
+class WrongShard(NotSupportedInSharding):
+    """The request needs a document that another shard holds."""
+
+    code = "wrong_shard"
 
 
 class SqlFailed(OperationFailed):
@@ -809,6 +843,7 @@ _FROM_ENGINE: dict[str, type[PynoriError]] = {
     "UnsafeFilesystem": UnsafeFilesystem,
     "InvariantError": InternalError,
     "NotFound": OperationFailed,
+    "ForeignId": WrongShard,
 }
 
 

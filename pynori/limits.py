@@ -439,6 +439,7 @@ PREPARE_GROUP_COMMANDS_MAX: Final = 512  # commands of one group; a single reque
 PREPARE_GROUP_SIZE_BYTES_MAX: Final = 8 * MIB  # documents of one group; a single request may have more
 PREPARE_GROUP_MS: Final = 10  # time for the scripts of one group
 PREPARE_TURN_MS: Final = 5  # time for scripts before the event loop does other work
+SCRIPT_FETCHES_MAX: Final = 1_000  # loads from other shards by one patch, each of which depends on the one before
 PREPARE_TRIES_MAX: Final = 64  # tries of a patch while others write its document
 JSON_PATCH_OPERATIONS_MAX: Final = 10_000
 JSON_PATCH_COPIED_SIZE_BYTES_MAX: Final = DOCUMENT_SIZE_BYTES_MAX  # of all its copies; each may double the document
@@ -575,7 +576,10 @@ DECISIONS_KEPT: Final = 512  # latest decisions that can be read
 DATABASE_MADE_WAIT_MS: Final = 10_000  # for other nodes to make the files of a new database
 DATABASE_DELETED_WAIT_MS: Final = 15_000  # for other nodes to remove the files of a deleted one
 DATABASE_NAME_SIZE_MAX: Final = 128  # characters; the name is also the name of a folder
-DATABASES_MAX: Final = 10_000
+DATABASES_MAX: Final = 10_000  # each shard counts as one
+DATABASE_SHARDS_MAX: Final = 1_024  # of one sharded database
+SHARD_MOVE_WAIT_MS_MAX: Final = 30_000  # for which a request waits while the shard that it needs is being replaced
+SHARD_LOCK_WAIT_MS_MAX: Final = 15_000  # for which a write waits while a batch over several shards locks its document
 
 # ---- the cluster's state
 STATE_COMMANDS_WAITING_MAX: Final = 10_000  # commands that wait for a commit; more are refused

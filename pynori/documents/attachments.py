@@ -153,3 +153,19 @@ def _command(
     texts = (checked_name(name, "an attachment", id), (expected or "").encode(), first, second)
     payload = b"".join((_ORDER.pack(action, expected is not None, *map(len, texts)), *texts))
     return ExtensionCommand(Kind.ATTACHMENT, id, payload, grows=action is not _Action.DELETE)
+
+
+def stored_content(payload: bytes) -> Content | None:
+    """Return the content that has to be stored before the command with this payload runs, if there is one."""
+    action, _, name_size, expected_size, _, inline_size = _ORDER.unpack_from(payload)
+    if action != _Action.PUT or inline_size:
+        return None
+    digest, size_bytes, _ = _HEADER.unpack_from(payload, _ORDER.size + name_size + expected_size)
+    return Content(digest, size_bytes) if size_bytes else None
+
+
+def source_ids(payload: bytes) -> list[str]:
+    """Return the id of the document from which the command with this payload copies, if it does."""
+    action, _, name_size, expected_size, id_size, _ = _ORDER.unpack_from(payload)
+    start = _ORDER.size + name_size + expected_size
+    return [payload[start : start + id_size].decode()] if action in (_Action.COPY, _Action.COPY_IF_THERE) else []

@@ -14,7 +14,7 @@ import asyncio
 import functools
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any, TypeVar
@@ -49,6 +49,7 @@ from pynori import limits
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
+from pynori.documents.neighbours import BlockingReads, ForeignDocument, Neighbours, as_read
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -103,6 +104,7 @@ class DatabaseOptions:
     compare_exchange: Callable[[str, str], bytes | None] = lambda name, key: None
     embedder: Embedder | None = None  # turns texts into vectors
     key: Key | None = None  # encrypts its files
+    buckets: bytes | None = None  # of a shard, as a bitmap; an id of any other bucket is an error
 
 
 class Database:
@@ -123,6 +125,9 @@ class Database:
         self.id = format_database_id(store.database_id)
         self._directory = directory
         self._store = store
+        if options.buckets is not None:
+            store.hold_only(options.buckets)
+        self.neighbours: Neighbours | None = None  # the other shards, while this is one
         self._reader = DocumentReader(store)
         # A reader for responses that are sent in one piece. It raises the engine's errors, such as TooLarge for a
         # result that has to be streamed.
@@ -426,6 +431,29 @@ class Database:
         self._snapshots.add(snapshot)
         return snapshot
 
+    def wide_snapshot(self) -> DocumentSnapshot:
+        """Return a snapshot whose `get` and `head` also find the documents of other shards, as they are at that time.
+
+        Such a read blocks, so on the event loop it raises WrongShard. Indexes must not use this, because nothing tells
+        them when those documents change.
+        """
+        snapshot = self.snapshot()
+        if (reads := self.blocking_reads()) is not None:
+            snapshot.elsewhere = reads.read
+        return snapshot
+
+    def blocking_reads(self) -> BlockingReads | None:
+        """Return what a thread needs to read from other shards, or None if the database is not sharded."""
+        neighbours = self.neighbours
+        return None if neighbours is None else BlockingReads(neighbours, self._loop)
+
+    async def fetch(self, id: str) -> StoredDocument | ForeignDocument | None:
+        """Return a document like `get`, also one that another shard holds."""
+        if self.neighbours is None or self.neighbours.holds(id):
+            return self.get(id)
+        (fetched,) = await self.neighbours.fetch([id])
+        return with_our_errors(as_read)(fetched, True)
+
     @with_our_errors
     def extension_count(self, kind: Kind) -> int:
         """The number of live rows of a kind."""
@@ -653,10 +681,12 @@ class Database:
     def submit(self, batch: Batch, skips_validation: bool = False) -> asyncio.Future[list[CommandResult]]:
         """Write a batch as one transaction: all of it or nothing. The batch cannot be used again.
 
-        A batch that takes long to validate may be overtaken by later ones.
+        A batch that takes long to validate, or that concerns other shards, may be overtaken by later ones.
         """
         self.owner.check()
         self._check_writable()
+        if self.neighbours is not None and not self.neighbours.lets_pass(batch):
+            return self.neighbours.submit(batch, False, skips_validation)
         if self._schemas is not None and not skips_validation and not self._schemas.is_quick(batch):
             return self._start_validation(self._validate_and_submit(batch))
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
@@ -665,6 +695,24 @@ class Database:
         except EngineError as error:
             raise from_engine(error) from error
         return future
+
+    def submit_here(self, batch: Batch, is_accepted: bool = False) -> asyncio.Future[list[CommandResult]]:
+        """Hand a validated batch to this instance's writer, past the locks and the fence of a shard."""
+        self._check_writable()
+        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        try:
+            with self._beyond_size_limit() if is_accepted else nullcontext():
+                self._writer.submit(batch, future, self._dispatcher, False, True)
+        except EngineError as error:
+            raise from_engine(error) from error
+        return future
+
+    def _is_held_back(self, batch: Batch) -> bool:
+        return self.neighbours is not None and not self.neighbours.lets_pass(batch)
+
+    def _submit_held_back(self, batch: Batch, is_accepted: bool = False) -> asyncio.Future[list[CommandResult]]:
+        assert self.neighbours is not None
+        return self.neighbours.submit(batch, is_accepted, False)
 
     def _start_validation(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         if self._closing is not None:
@@ -687,6 +735,8 @@ class Database:
 
     def submit_accepted(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """Submit a batch even if the database has reached its size limit."""
+        if self._is_held_back(batch):
+            return self._submit_held_back(batch, is_accepted=True)
         with self._beyond_size_limit():
             return self.submit(batch)
 
@@ -699,6 +749,8 @@ class Database:
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.put(id, body, expected_change_vector)
+            if self.neighbours is not None and not self.neighbours.lets_pass(batch):
+                return self._loop.create_task(_only(self._submit_held_back(batch)))
             if self._schemas is not None and not self._schemas.is_quick(batch):
                 return self._start_validation(self._validate_and_put(batch))
             self._writer.submit(batch, future, self._dispatcher, True)
@@ -714,6 +766,8 @@ class Database:
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.delete(id, expected_change_vector)
+            if self._is_held_back(batch):
+                return self._loop.create_task(_only(self._submit_held_back(batch)))
             self._writer.submit(batch, future, self._dispatcher, True)
         except EngineError as error:
             raise from_engine(error) from error
@@ -759,7 +813,7 @@ class Database:
     @with_our_errors
     def outgoing(
         self, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", *, plain: bool = False,
-        until: tuple[int, int] = (0, 0), frame_version: int = LATEST_FRAME_VERSION,
+        until: tuple[int, int] = (0, 0), frame_version: int = LATEST_FRAME_VERSION, buckets: bytes | None = None,
     ) -> Outgoing:  # fmt: skip
         """Read the items after the etag `since` for another instance, from one snapshot. Blocks.
 
@@ -770,8 +824,9 @@ class Database:
         plain: the instance knows no extensions.
         until: a time in ticks and an etag. A transaction that is later than both waits, and so do all after it.
         frame_version: the latest version of frames that the instance reads.
+        buckets: those that the instance holds, if it is a shard. The items of others are left out.
         """
-        return outgoing(self._store, since, skip, items_max, bytes_max, own, plain, *until, frame_version)
+        return outgoing(self._store, since, skip, items_max, bytes_max, own, plain, *until, frame_version, buckets)
 
     def replicated_position(self, source: str) -> int:
         """The etag up to which the instance `source` has been replicated to here; 0: nothing yet."""
@@ -798,6 +853,16 @@ class Database:
     def apply_batch(self, batch: Batch) -> asyncio.Future[Applied]:
         """Write what `frame_batch` made. A large frame is made in a thread."""
         self.owner.check()
+        if self._is_held_back(batch):
+            return self._loop.create_task(self._apply_when_unlocked(batch))
+        return self._apply_now(batch)
+
+    async def _apply_when_unlocked(self, batch: Batch) -> Applied:
+        if self.neighbours is not None:
+            await self.neighbours.wait_for_locks(batch)
+        return await self._apply_now(batch)
+
+    def _apply_now(self, batch: Batch) -> asyncio.Future[Applied]:
         future: asyncio.Future[Applied] = self._loop.create_future()
         try:
             with self._beyond_size_limit():
@@ -835,6 +900,8 @@ class Database:
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.resolve(id, body, versions)
+            if self._is_held_back(batch):
+                return self._loop.create_task(_only(self._submit_held_back(batch, is_accepted=True)))
             with self._beyond_size_limit():
                 self._writer.submit(batch, future, self._dispatcher, True)
         except EngineError as error:
@@ -869,6 +936,10 @@ class Database:
     def return_hilo(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Give back the numbers of a range that a client did not use, if no other range was given since."""
         return self._hilo.give_back(tag, end, last)
+
+
+async def _only(results: Awaitable[list[CommandResult]]) -> CommandResult:
+    return (await results)[0]
 
 
 async def _in_thread(call: Callable[[], Any]) -> Any:

@@ -19,13 +19,14 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from datetime import UTC, datetime
+from functools import partial
 from typing import Any, Protocol
 
 import msgspec
 from pynori_core.documents import Batch, format_ticks
 
 from pynori import limits
-from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, free_from
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, SearchedDatabase, free_from, search
 from pynori.documents.view import can_be_stored
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.clock import Clock, wire_ticks
@@ -65,12 +66,15 @@ class Reservation(msgspec.Struct, frozen=True):
         return HiloRange(self.prefix, high - self.size + 1, high, self.size, self.server_tag, asked_at)
 
 
-class HiloDatabase(NumberedDocuments, Protocol):
+Step = Callable[[int, NumberedDocuments], int | None]  # returns the new Max for the present one, or None to leave it
+
+
+class HiloDatabase(SearchedDatabase, Protocol):
     """What the ranges need of their database."""
 
     id_tag: str
 
-    def get(self, id: str) -> Any: ...
+    async def fetch(self, id: str) -> Any: ...
     def position(self, name: str) -> int: ...
     def submit(self, batch: Batch) -> asyncio.Future[Any]: ...
 
@@ -79,7 +83,7 @@ class _Change(msgspec.Struct, frozen=True):
     """A request that waits to change the Max of a tag."""
 
     tag: str
-    step: Callable[[int], int | None]  # returns the new Max for the present one, or None to leave it
+    step: Step
     result: asyncio.Future[int]  # the Max after this change
 
 
@@ -103,8 +107,8 @@ class HiloRanges:
         size = range_size(last_batch_size, last_range_at, now)
         node_tag = self._database.id_tag
 
-        def advance(maximum: int) -> int:
-            first = free_from(self._database, tag + separator, f"-{node_tag}", max(maximum, last_max, 0) + 1, size)
+        def advance(maximum: int, documents: NumberedDocuments) -> int:
+            first = free_from(documents, tag + separator, f"-{node_tag}", max(maximum, last_max, 0) + 1, size)
             if first + size - 1 > NUMBER_MAX:
                 raise InvalidArgument(f"the numbers of {ID_PREFIX}{tag} are exhausted")
             return first + size - 1
@@ -120,12 +124,12 @@ class HiloRanges:
     def give_back(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Take back the unused numbers from `last` + 1 to `end`, unless a later range has been given out."""
 
-        def retreat(maximum: int) -> int | None:
+        def retreat(maximum: int, documents: NumberedDocuments) -> int | None:
             return last if maximum == end and 0 <= last < end else None
 
         return self._change(tag, retreat)
 
-    def _change(self, tag: str, step: Callable[[int], int | None]) -> asyncio.Future[int]:
+    def _change(self, tag: str, step: Step) -> asyncio.Future[int]:
         """Replace the tag's Max with `step(Max)`, unless that is None. The future gets the new Max."""
         if not tag:
             raise InvalidArgument("a HiLo range needs a tag")
@@ -161,12 +165,12 @@ class HiloRanges:
         tag = changes[0].tag
         id = ID_PREFIX + tag
         for _ in range(limits.HILO_TRIES_MAX):
-            stored = self._database.get(id)
+            stored = await self._database.fetch(id)
             document = msgspec.json.decode(stored.json) if stored else {"@metadata": {"@collection": "@hilo"}}
             maximum = document.get("Max")
             maximum = maximum if isinstance(maximum, int) and not isinstance(maximum, bool) else 0
             maximum = max(maximum, self._database.position(POSITION_PREFIX + tag))
-            changed, outcomes = _run_steps(changes, maximum)
+            changed, outcomes = await search(self._database, partial(_run_steps, changes, maximum))
             if changed is None:
                 return outcomes
             body = msgspec.json.encode({"Max": changed} | {key: document[key] for key in document if key != "Max"})
@@ -198,13 +202,15 @@ def _take_changes(queue: deque[_Change]) -> list[_Change]:
     return changes
 
 
-def _run_steps(changes: list[_Change], maximum: int) -> tuple[int | None, list[int | Exception]]:
+def _run_steps(
+    changes: list[_Change], maximum: int, documents: NumberedDocuments
+) -> tuple[int | None, list[int | Exception]]:
     """Return the Max to store, or None if no step has changed it, and the outcome of each change."""
     changed = None
     outcomes: list[int | Exception] = []
     for change in changes:
         try:
-            stepped = change.step(maximum)
+            stepped = change.step(maximum, documents)
         except Exception as error:
             outcomes.append(error)
             continue

@@ -24,6 +24,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 
 from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.neighbours import DeferredReads
 from pynori.documents.patch import CheckCommand, DeleteCommand, DeletePrefixCommand, PatchCommand, PutCommand
 from pynori.documents.receipts import Receipt
 from pynori.documents.requests import (
@@ -36,7 +37,7 @@ from pynori.documents.requests import (
     write,
     write_prefix_deletion,
 )
-from pynori.documents.view import PreparedDatabase, PreparedView
+from pynori.documents.view import PreparedDatabase, PreparedView, key
 from pynori.errors import (
     BadRequest,
     ConcurrencyError,
@@ -46,6 +47,7 @@ from pynori.errors import (
     OperationFailed,
     Overloaded,
     PynoriError,
+    WrongShard,
     from_engine,
 )
 from pynori.js.bridge import Load, load_nothing
@@ -279,11 +281,18 @@ class Preparer:
 
     def _is_lost_race(self, request: PatchRequest, refusal: PynoriError) -> bool:
         """Return whether the writer has refused a request only because something that it read has changed."""
-        return isinstance(refusal, CounterMoved) or (isinstance(refusal, ConcurrencyError) and self._has_moved(request))
+        return isinstance(refusal, CounterMoved) or (
+            isinstance(refusal, ConcurrencyError) and self._has_moved(request, refusal)
+        )
 
-    def _has_moved(self, request: PatchRequest) -> bool:
+    def _has_moved(self, request: PatchRequest, refusal: ConcurrencyError) -> bool:
         """Whether a document that the request has read has changed since."""
+        neighbours = self._database.neighbours
         for id, change_vector in request.rested_on.values():
+            if neighbours is not None and not neighbours.holds(id):
+                if key(id) == key(refusal.document_id) and refusal.expected == change_vector:
+                    return True
+                continue
             head = self._database.head(id)
             if ("" if head is None else head.change_vector) != change_vector:
                 return True
@@ -294,7 +303,12 @@ class Preparer:
     async def _prepare(self, request: PatchRequest, view: PreparedView) -> None:
         """Turn the commands of a request into simple ones. Raises PynoriError."""
         try:
+            if self._database.neighbours is not None:
+                view.foreign = DeferredReads(self._database.neighbours)
+                await view.foreign.fetch(_ids_to_read(request.commands))
             await self._prepare_commands(request, view)
+            if view.foreign is not None and view.foreign.is_lacking:
+                raise WrongShard("the batch needs a document of another shard that could not be read")
             if request.simple:
                 request.simple += view.take_checks()
         except EngineError as error:
@@ -329,3 +343,8 @@ class Preparer:
                 request.results.append(write(request, view, put))
             else:
                 request.results.append(write(request, view, command))
+
+
+def _ids_to_read(commands: Sequence[Command]) -> list[str]:
+    """Return the ids of the documents that preparing reads whatever the scripts do."""
+    return [command.id for command in commands if isinstance(command, PatchCommand | ExtensionCommand)]

@@ -121,6 +121,10 @@ class Receipt:
         else:
             _add_own(batch, self.name, count, _HEAD.pack(self.digest, count, len(outline)) + outline)
 
+    def add_without_results(self, batch: Batch) -> None:
+        """Append the command that stores only the fact that the batch was written."""
+        _add_own(batch, self.name, 0, _HEAD.pack(self.digest, 1, 0))
+
 
 def _add_own(batch: Batch, name: bytes, count: int, body: bytes) -> None:
     add_receipts(batch, b"".join((_COUNT.pack(count), _ENTRY.pack(name, len(body)), body)))

@@ -39,10 +39,16 @@ from pynori.documents.receipts import Receipt
 from pynori.documents.script_extensions import ordered
 from pynori.documents.script_reads import ScriptReads, counter_guards
 from pynori.documents.view import PreparedDatabase, PreparedView, ViewedDocument, can_be_stored, is_large_document, key
-from pynori.errors import ConcurrencyError, from_engine
+from pynori.errors import ConcurrencyError, JavaScriptError, LimitExceeded, from_engine
 from pynori.js.bridge import Input, Load, NewIds, ScriptOutcome, document_input
 from pynori.js.scripts import Scripts
-from pynori.limits import GIL_STEP_ITEMS, IDENTITY_TRIES_MAX, LOOP_BODY_SIZE_BYTES_MAX, SCRIPT_SHORT_INPUT_SIZE_MAX
+from pynori.limits import (
+    GIL_STEP_ITEMS,
+    IDENTITY_TRIES_MAX,
+    LOOP_BODY_SIZE_BYTES_MAX,
+    SCRIPT_FETCHES_MAX,
+    SCRIPT_SHORT_INPUT_SIZE_MAX,
+)
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
 
@@ -175,7 +181,7 @@ class Patcher:
             number = max(self._database.last_etag, self._last_number) + step
             new_ids = NewIds(number, self._database.node_tag, guid(), self._database.id_separator)
             script_input = document_input(document, id, script.arguments, paths=script.paths, new_ids=new_ids)
-            outcome = await self._run(script, script_input, load, job)
+            outcome = await self._run_with_fetches(script, script_input, view, load, job)
             if not outcome.made:
                 return outcome
             self._last_number = number + len(outcome.made) - 1
@@ -183,6 +189,29 @@ class Patcher:
                 return outcome
             step *= 2
         raise ConcurrencyError(f"{outcome.made[0]} and later ids of the script are taken (IDENTITY_TRIES_MAX)")
+
+    async def _run_with_fetches(
+        self, script: PatchScript, input: Input, view: PreparedView, load: Load, job: Job | None
+    ) -> ScriptOutcome:
+        """Run the script, and again for as long as it has read something of another shard that was not fetched."""
+        foreign = view.foreign
+        if foreign is None:
+            return await self._run(script, input, load, job)
+        for _ in range(SCRIPT_FETCHES_MAX):
+            try:
+                outcome = await self._run(script, input, load, job)
+            except JavaScriptError:
+                if not foreign.is_lacking:
+                    raise
+            else:
+                if not foreign.is_lacking:
+                    extended = [write.id for write in outcome.writes if write.kind not in ("put", "del")]
+                    await foreign.fetch([*outcome.made, *extended])
+                    return outcome
+            await foreign.fetch_lacking()
+        raise LimitExceeded(
+            f"the script reads a chain of over SCRIPT_FETCHES_MAX ({SCRIPT_FETCHES_MAX}) documents of other shards"
+        )
 
     async def _run(self, script: PatchScript, input: Input, load: Load, job: Job | None) -> ScriptOutcome:
         """Run the script once; in a child process when it takes long. Raises JavaScriptError."""

@@ -10,13 +10,12 @@ the prelude, which reports any read of them. The request is then prepared again 
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 from typing import Any
 
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.counters import CounterAction, counter_command, counter_value, operations_of
+from pynori.documents.counters import CounterAction, counter_command, operations_of
 from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.patch import DeleteCommand
 from pynori.documents.script_extensions import ANSWERS, answer
@@ -40,7 +39,7 @@ class ScriptReads:
         if not name.startswith(QUESTION):
             document = self._view.load(name)
             return None if document is None else self.marked(name, document)
-        stored = {topic: partial(self._stored, read) for topic, read in ANSWERS.items()}
+        stored = {topic: partial(self._stored, topic) for topic in ANSWERS}
         return answer(self._view.snapshot, name, stored | {"counter": self._counter, "version": self._version})
 
     def marked(self, id: str, document: bytes) -> bytes:
@@ -55,16 +54,24 @@ class ScriptReads:
         """Note that the script has read the change vector, the time or the flags of a marked document."""
         self._view.missed_unwritten = True
 
-    def _stored(self, read: Callable[..., Any], snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
+    def _stored(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
         """Answer a question about extensions from what is stored, which lacks the changes that are being prepared."""
         self._view.note_stored_read(id)
-        return read(snapshot, id, *values)
+        return self._read(topic, snapshot, id, *values)
+
+    def _read(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
+        foreign = self._view.foreign
+        if foreign is None or foreign.holds(id):
+            return ANSWERS[topic](snapshot, id, *values)
+        return foreign.ask(topic, id, *values)
 
     def _counter(self, snapshot: DocumentSnapshot, id: str, name: str) -> int | None:
         """Return a counter's value, including the changes that are prepared but not written."""
         if self._view.find_for_script(id) is None:
             return None
-        value = counter_value(snapshot, id, name)
+        value: int | None = self._read("counter", snapshot, id, name)
+        if self._view.foreign is not None and self._view.foreign.is_lacking:
+            return value  # the script runs again, so this value must not become a guard
         for command in self._view.extensions_of(id):
             if command is None:
                 value = None

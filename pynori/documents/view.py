@@ -18,8 +18,9 @@ from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, Stored
 from pynori.documents.deleted_prefixes import DeletedPrefixes
 from pynori.documents.extension_lists import CARRIES, AddedNames, has_final_lists, list_members
 from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.neighbours import DeferredReads, Neighbours
 from pynori.documents.patch import CheckCommand, overlaid
-from pynori.errors import DocumentConflict, InvalidArgument, PynoriError, from_engine
+from pynori.errors import DocumentConflict, InvalidArgument, PynoriError, WrongShard, from_engine
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.clock import SystemClock, wire_time
 
@@ -31,6 +32,7 @@ class PreparedDatabase(Protocol):
     name: str
     node_tag: str
     id_separator: str
+    neighbours: Neighbours | None
 
     @property
     def last_etag(self) -> int: ...
@@ -72,6 +74,7 @@ class PreparedView:
         "_prefixes",
         "_snapshot",
         "_unchecked",
+        "foreign",
         "missed_unwritten",
         "rested_on",
         "saw_unwritten",
@@ -81,6 +84,7 @@ class PreparedView:
     def __init__(self, below: PreparedView | None = None) -> None:
         self._snapshot: DocumentSnapshot | None = None
         self._below = below
+        self.foreign: DeferredReads | None = None  # what it has read from other shards, if there are any
         self._changed: dict[bytes, ViewedDocument | None] = {}  # by the key of the id; None: deleted
         self._prefixes = DeletedPrefixes()  # a document that these cover is deleted, whatever `_changed` has
         # The commands on each document's extensions, by its key. A None among them means that it was deleted there.
@@ -100,6 +104,8 @@ class PreparedView:
     def reading(self, snapshot: DocumentSnapshot) -> closing[DocumentSnapshot]:
         """Return a context in which the view reads from this snapshot. The snapshot is closed at its end."""
         self._snapshot = snapshot
+        if self.foreign is not None:
+            snapshot.elsewhere = self.foreign.read
         return closing(snapshot)
 
     @property
@@ -131,7 +137,8 @@ class PreparedView:
             stored = self.snapshot.get(id, conflict_raises=True)
         except EngineError as error:
             raise from_engine(error) from error
-        if can_be_stored(id) and id_key not in self.rested_on:
+        is_known = self.foreign is None or not self.foreign.lacks(id)
+        if is_known and can_be_stored(id) and id_key not in self.rested_on:
             self.rested_on[id_key] = (id, "" if stored is None else stored.change_vector)
             self._unchecked[id_key] = self.rested_on[id_key]
         if stored is None:
@@ -142,7 +149,7 @@ class PreparedView:
         """Return a document, or None if it is missing or the id is invalid."""
         try:
             return self.find(id)
-        except DocumentConflict:
+        except (DocumentConflict, WrongShard):
             raise  # null would say that it does not exist
         except (EngineError, PynoriError):
             return None  # no id can be like this

@@ -22,6 +22,7 @@ string keys are case-insensitive. [Clients](clients.md#what-is-missing) lists th
 - *needs* is the required permission. Without TLS every caller has all permissions. With TLS every
   route needs a known certificate, and a few need [more for some requests](security.md#permissions).
 - *body* says whether a route accepts a body: `whole`, at most 128 MB, or `stream`, of any size.
+- *sharded* says how a route serves a [sharded database](sharding.md#requests).
 
 ## Compression
 
@@ -110,11 +111,16 @@ def describe(routes: Sequence[Route]) -> str:
 
 def table(title: str, routes: Sequence[Route]) -> str:
     """One section."""
-    lines = [f"## {title}", "", "| method | path | needs | body | what it does |", "| --- | --- | --- | --- | --- |"]
-    for route in routes:
-        body = "" if route.body is Body.NONE else route.body.value
-        lines.append(f"| {route.method} | `{route.path}` | {route.permission.text} | {body} | {description(route)} |")
-    return "\n".join(lines) + "\n"
+    sharded = ["sharded"] if routes and routes[0].sharding is not None else []
+    headings = ["method", "path", "needs", "body", *sharded, "what it does"]
+    rows = [headings, ["---"] * len(headings), *map(cells, routes)]
+    return f"## {title}\n\n" + "".join(f"| {' | '.join(row)} |\n" for row in rows)
+
+
+def cells(route: Route) -> list[str]:
+    body = "" if route.body is Body.NONE else route.body.value
+    sharded = [] if route.sharding is None else [route.sharding.text]
+    return [route.method, f"`{route.path}`", route.permission.text, body, *sharded, description(route)]
 
 
 def description(route: Route) -> str:

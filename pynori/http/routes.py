@@ -60,6 +60,7 @@ from pynori.http.handlers import (
     schemas,
     series,
     series_configuration,
+    sharding,
     shards,
     smuggler,
     statistics,
@@ -71,6 +72,7 @@ from pynori.http.handlers import (
     topology,
     workers,
 )
+from pynori.http.sharded.table import with_sharding
 from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX, RPC_MESSAGE_SIZE_BYTES_MAX
 
 NONE, READ, WRITE = Permission.NONE, Permission.READ, Permission.WRITE
@@ -130,6 +132,7 @@ _ROWS: tuple[Route, ...] = (
     whole("POST", "/admin/databases/reorder", databases.reorder, OPERATOR),
     Route("POST", "/admin/databases/repair", maintenance.repair, OPERATOR),
     whole("POST", "/admin/databases/set-lock", databases.set_lock, OPERATOR),
+    Route("PUT", "/admin/databases/shard", sharding.add_shard, OPERATOR),
     whole("POST", "/admin/databases/topology/modify", databases.modify_topology, OPERATOR),
     Route("POST", "/admin/databases/verify", replication.verify, OPERATOR),
     Route("GET", "/admin/debug/memory/stats", diagnostics.memory, OPERATOR),
@@ -151,6 +154,12 @@ _ROWS: tuple[Route, ...] = (
     Route("POST", "/admin/operations/kill", operations.kill_of_server, OPERATOR),
     Route("GET", "/admin/operations/next-operation-id", operations.next_id_of_server, OPERATOR),
     audited(whole("POST", "/admin/replication/conflicts/solver", replication.put_solver, READ)),
+    Route("POST", "/admin/resharding/cancel", sharding.cancel, OPERATOR),
+    Route("POST", "/admin/resharding/divide", sharding.reshard, OPERATOR),
+    Route("POST", "/admin/resharding/merge", sharding.merge, OPERATOR),
+    Route("POST", "/admin/resharding/rate", sharding.set_rate, OPERATOR),
+    Route("POST", "/admin/resharding/split", sharding.split, OPERATOR),
+    Route("POST", "/admin/resharding/start", sharding.move_buckets, OPERATOR),
     whole("POST", "/admin/restore/database", restores.start, OPERATOR),
     whole("POST", "/admin/restore/points", restores.points, OPERATOR),
     Route("GET", "/admin/secrets", keys.names, OPERATOR),
@@ -383,6 +392,7 @@ _ROWS: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/timeseries/stats", series.statistics, READ, operation="timeseries"),
     Route("GET", "/debug/is-loaded", diagnostics.is_loaded, READ),
     Route("GET", "/debug/routes", monitoring.routes, READ),
+    Route("GET", "/debug/sharding/find/bucket", sharding.find_bucket, READ),
     Route("GET", "/health", monitoring.full, READ),
     Route("GET", "/health/quick", monitoring.quick, NONE),
     Route("GET", "/healthz", monitoring.quick, NONE),
@@ -403,9 +413,10 @@ _ROWS: tuple[Route, ...] = (
     Route("DELETE", "/session", tokens.sign_out, NONE),
     audited(Route("POST", "/session", tokens.sign_in, READ)),
     Route("GET", "/setup/alive", diagnostics.alive, NONE),
+    Route("GET", "/sharding/status", sharding.status, READ),
     Route("GET", "/sorters", code_definitions.get_sorters, READ),
     Route("GET", "/studio", studio.start, NONE),
     Route("GET", "/studio/{file}", studio.get, NONE),
     Route("GET", "/topology", topology.database, READ),
 )
-ROUTES: tuple[Route, ...] = tuple(map(definitions.with_conditions, _ROWS))
+ROUTES: tuple[Route, ...] = tuple(with_sharding(definitions.with_conditions(route)) for route in _ROWS)

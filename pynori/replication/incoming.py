@@ -119,7 +119,7 @@ class IncomingLink:
 
     def _check_size(self) -> None:
         """Another database waits at this one's limit. Another instance must not: its deletions would wait too."""
-        if self._is_external:
+        if self._is_external and "successor" not in self.hello:
             self._database.check_size()
 
     async def _run(self) -> None:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from functools import partial
 from typing import Any, TypeVar
@@ -20,6 +20,7 @@ import msgspec
 from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.documents import receipts
+from pynori.documents.contents import CONTENT_NAME
 from pynori.documents.database import Database, Outgoing
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.replication import forks, messages
@@ -51,10 +52,19 @@ class Destination:
     is_internal: bool = True  # another instance of the same database
     task_id: int = 0  # of an external replication
     delay_ms: int = 0  # the age at which a change is sent
+    successor: str = ""  # the id of a group that replaces this shard, and that the link feeds
+    buckets: bytes | None = field(default=None, repr=False)  # of that group; it gets no other documents
+    bytes_per_second: int = 0  # while the link catches up; 0: no limit
+
+    @property
+    def is_within_cluster(self) -> bool:
+        return self.is_internal or bool(self.successor)
 
     @property
     def owner(self) -> str:
         """The name under which tombstones are kept for this receiver. It has the task's id, as names may repeat."""
+        if self.successor:
+            return f"resharding into {self.name}"
         return owner_of(self.name) if self.is_internal else f"external replication {self.name} ({self.task_id})"
 
 
@@ -251,7 +261,7 @@ class OutgoingLink:
                 self.confirmed_at = self._clock.now()
                 self._note(sender)
             now = self._loop.time()
-            step = sender.next_step(database.change_vector, database.last_etag, now)
+            step = sender.next_step(self._told(database.change_vector), database.last_etag, now)
             if step is Step.READ and (wait_ms := self._delay.wait_ms()):
                 await self._wait(now + wait_ms / 1_000)
             elif step is Step.READ:
@@ -274,19 +284,35 @@ class OutgoingLink:
         batch = sender.read(
             outgoing.items,
             outgoing.last_etag,
-            outgoing.vector if outgoing.ended else "",
+            self._told(outgoing.vector) if outgoing.ended else "",
             outgoing.frame,
             self._loop.time(),
         )
         if batch is not None:
             self.sent_items += outgoing.items
             await self._send(channel, batch)
+        if (rate := self.destination.bytes_per_second) and not outgoing.ended:
+            await asyncio.sleep(_size_bytes(outgoing) / rate)
+
+    def _told(self, vector: str) -> str:
+        """Return the entries of this database's vector that the receiver may take over.
+
+        A shard has only its own buckets of what another id counts, so a receiver that took that entry would ignore the
+        versions that the other shards have yet to send. A successor gets its vector at the switch.
+        """
+        if self.destination.successor:
+            return ""
+        if self.destination.is_internal or self._database.options.buckets is None:
+            return vector
+        return next((entry for entry in vector.split(", ") if entry.endswith(f"-{self._database.id}")), "")
 
     def _items(self, sender: Sender, items_max: int) -> Outgoing:
+        rate = self.destination.bytes_per_second
+        bytes_max = min(limits.REPLICATION_BATCH_SIZE_BYTES_MAX, rate or limits.REPLICATION_BATCH_SIZE_BYTES_MAX)
         return self._database.outgoing(
-            sender.position, sender.vector, items_max, limits.REPLICATION_BATCH_SIZE_BYTES_MAX, self._connection.own,
+            sender.position, sender.vector, items_max, bytes_max, self._connection.own,
             plain=not self._connection.is_extended, until=self._delay.bounds(),
-            frame_version=self._connection.frame_version,
+            frame_version=self._connection.frame_version, buckets=self.destination.buckets,
         )  # fmt: skip
 
     async def _send(self, channel: Channel, batch: ReplicationBatch) -> None:
@@ -331,6 +357,11 @@ class OutgoingLink:
         self._lineage.confirm(sender.accepted)
         self._database.tombstones.hold(self._owner, sender.accepted)
         self._on_accepted()
+
+
+def _size_bytes(outgoing: Outgoing) -> int:
+    """Return the size of some items before compression, with the contents of their attachments."""
+    return len(outgoing.frame) + sum(size for _, size in CONTENT_NAME.iter_unpack(outgoing.contents))
 
 
 class _Connection:
@@ -402,13 +433,15 @@ async def _connect(
         raise InvalidArgument(f"an encrypted database must be replicated over https, got {url}")
     kind = INTERNAL if destination.is_internal else EXTERNAL
     whole = {**hello, "version": VERSION, "kind": kind, "database": destination.database}
+    if destination.successor:
+        whole["successor"] = destination.successor
     external_tls = tls if is_secure(url) else None
-    tls = only_nodes(tls) if destination.is_internal else external_tls
+    tls = only_nodes(tls) if destination.is_within_cluster else external_tls
     return await connect(url, OPERATION, whole, connection.take, connection.end, tls)
 
 
 async def _address(destination: Destination, tls: ClientTls | None) -> str:
-    if destination.is_internal:
+    if destination.is_within_cluster:
         return destination.urls[0]
     return await find_instance(destination.urls, destination.database, tls)
 

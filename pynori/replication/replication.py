@@ -105,7 +105,7 @@ class Replication:
 
     def _pause_links(self) -> None:
         for destination, link in self._outgoing.items():
-            of_tasks = "" if destination.is_internal else self._pause
+            of_tasks = "" if destination.is_within_cluster else self._pause
             link.pause("is paused by an operator" if self.is_paused(destination) else of_tasks)
 
     def _keep_deletions_for(self, receivers: frozenset[str]) -> None:

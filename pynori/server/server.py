@@ -60,6 +60,8 @@ from pynori.server.services.scrubber import Scrubber
 from pynori.server.services.seeds import Seeds
 from pynori.server.services.subscriptions import SubscriptionService
 from pynori.server.services.supervision import Supervision
+from pynori.server.sharding import network as shard_network
+from pynori.server.sharding.service import ShardingService
 from pynori.server.tasks.cdc_slots import CdcSlots
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService
@@ -77,6 +79,7 @@ class Server:
     settings: Settings
     state: ClusterState
     databases: Databases
+    sharding: ShardingService
     operations: Operations
     imports: Imports
     backups: Backups
@@ -135,23 +138,14 @@ class Server:
             embedder=_embedder(settings),
         )
         self.databases = Databases(directory.databases if directory else None, state, options, clock, rand, ring)
+        self.sharding = ShardingService(self.databases, state, clock, rand)
         self.nodes.admit = self.databases.keys.admit
         self.nodes.vacate = self.databases.removal.vacate
         self.databases.tenants.defaults = default_limits(settings)
         self.databases.etl_folders = Folders(settings.etl_root, None if directory is None else directory.path)
         self.cdc_slots = CdcSlots(state, self.databases.etl_folders)
         self._add_cluster_service()
-        self.channels = {
-            "raft": self.cluster.accept,
-            "state": state.accept_state,
-            "join": self.nodes.accept,
-            SEED_OPERATION: self.seeds.accept,
-            "replication": self.databases.accept,
-            "compare": self.databases.accept_comparison,
-            identity.OPERATION: self.addresses.accept,
-            copy_reports.OPERATION: self.databases.removal.reports.accept,
-            keys.OPERATION: self.databases.keys.accept,
-        }
+        self.channels = self._channels()
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases, state)
         self.file_watch = None if directory is None else FileWatch(directory.system, self.databases, state, clock)
         self.pressure = PressureWatch(None if directory is None else directory.path, clock)
@@ -173,12 +167,28 @@ class Server:
         for service in self.services:
             self.metrics.add_source(service.families)
 
+    def _channels(self) -> dict[str, Callable[..., Any]]:
+        """Return what accepts each kind of channel that another node may open."""
+        return {
+            "raft": self.cluster.accept,
+            "state": self.state.accept_state,
+            "join": self.nodes.accept,
+            SEED_OPERATION: self.seeds.accept,
+            "replication": self.databases.accept,
+            "compare": self.databases.accept_comparison,
+            identity.OPERATION: self.addresses.accept,
+            copy_reports.OPERATION: self.databases.removal.reports.accept,
+            shard_network.OPERATION: self.sharding.network.accept,
+            keys.OPERATION: self.databases.keys.accept,
+        }
+
     def _services(self) -> list[Service]:
         """In the order in which they open. A new service is one line here."""
         services = (
             DatabaseService(self.databases, self.state, None if self.kv is None else self.kv.leader_changes),
             SubscriptionService(self.databases, self.state),
             EtlService(self.databases, self.state),
+            self.sharding,
             self.cdc_slots,
             self.scrubber,
             self.backups,
@@ -338,6 +348,7 @@ class Server:
         await self.nodes.stop()
         try:
             await self.databases.close_all()
+            await self.sharding.close()
             self.query_threads.close()
             await self.state.close()
         except EngineError as error:

@@ -20,6 +20,7 @@ cdef enum ErrorCode:
     E_CLOSED = 9               # the environment is closing or closed
     E_EXPRESSION = 10          # a program failed on a document: division by zero, a date that is none, a limit
     E_WRONG_KEY = 11           # encrypted files without their key or with another, or plain files with a key
+    E_FOREIGN = 12             # the id is in a bucket that this shard does not hold
     # The world failed.
     E_IO = 20                  # a disk call failed; detail.errno_ says how
     E_DISK_FULL = 21

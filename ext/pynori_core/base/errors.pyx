@@ -130,6 +130,11 @@ class WrongKey(EngineError):
     code = E_WRONG_KEY
 
 
+class ForeignId(EngineError):
+    """The request needs a document that another shard holds."""
+    code = E_FOREIGN
+
+
 class UnsafeFilesystem(EngineError):
     """The folder lies on a file system that does not keep what it promises."""
     code = E_UNSAFE_FILESYSTEM
@@ -145,7 +150,7 @@ cdef dict CLASSES = {
     for kind in (
         NotFound, ConcurrencyError, CollectionMismatch, ConflictError, InvalidArgument, JsonError, TooLarge, Busy,
         Closed, ExpressionError, DiskError, DiskFull, UnknownOutcome, Poisoned, OutOfMemory, CorruptError, VersionError,
-        UnsafeFilesystem, WrongKey, InvariantError,
+        UnsafeFilesystem, WrongKey, InvariantError, ForeignId,
     )
 }
 

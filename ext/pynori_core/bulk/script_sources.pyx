@@ -6,7 +6,7 @@ from libc.string cimport memchr, memcpy
 from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_init, output_release
 from pynori_core.documents cimport (
     FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, INDEX_ID, ITEM_DOCUMENT, TIMESTAMP_TEXT_SIZE, Cover, Item, entry_row,
-    identifier_key, item_write, snapshot_find, timestamp_format, timestamp_now,
+    identifier_key, is_foreign, item_write, snapshot_find, timestamp_format, timestamp_now,
 )
 from pynori_core.trees cimport IndexEntry, Value as RowValue, table_find
 
@@ -80,6 +80,7 @@ cdef Value shared_snapshot_document(Run* run, Value id) noexcept nogil:
 cdef Value document_load(Run* run, Value id) noexcept nogil:
     """Return the document with an id, or null if there has never been one."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef size_t key_size
     cdef IndexEntry entry
     cdef RowValue row
     cdef Item item
@@ -90,8 +91,9 @@ cdef Value document_load(Run* run, Value id) noexcept nogil:
         return scalar(NULL_VALUE, 0)
     if not is_plain_id(id):
         return give_up(run)
-    code = table_find(&run.tables.items, INDEX_ID, key, identifier_key(id.text.data, id.text.size, key), &entry)
-    if code == E_NOT_FOUND:
+    key_size = identifier_key(id.text.data, id.text.size, key)
+    code = table_find(&run.tables.items, INDEX_ID, key, key_size, &entry)
+    if code == E_NOT_FOUND and not is_foreign(run.tables.buckets, key, key_size):
         return scalar(NULL_VALUE, 0)
     if code != OK or (<Cover*>entry.cover).kind != ITEM_DOCUMENT or entry_row(run.tables, &entry, &row, &item) != OK:
         return give_up(run)

@@ -266,6 +266,11 @@ cdef class Batch:
         return self.records.size
 
     @property
+    def grows(self):
+        """Whether it adds data, and so is refused while the disk is full."""
+        return self.body_bytes != 0
+
+    @property
     def separator(self):
         """A character besides "/" behind which the puts from now on get a number, unless they expect a change vector.
 

@@ -51,6 +51,7 @@ cdef list extensions_owners(Snapshot* view, uint8_t kind, str after, uint64_t co
         walk.key_size = walk.prefix_size
         walk.key[walk.key_size - 1] = 1
         walk.sought = True
+        walk.is_foreign = False
         walk.prefix_size = 2
         if not extensions_found(view, extension_next(&walk)):
             break

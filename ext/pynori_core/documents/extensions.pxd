@@ -31,6 +31,7 @@ cdef struct ExtensionWalk:
     bint keys_only                     # no row is read: of `item` only etag and name are set
     bint placed                        # the cursor stands at the current one
     bint sought                        # `key` holds a name to begin at
+    bint is_foreign                    # another shard holds the id
     bint beyond                        # ... which is itself passed over
     size_t name_offset                 # where in a key the name begins
     size_t prefix_size

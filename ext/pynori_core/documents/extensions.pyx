@@ -3,7 +3,7 @@
 from libc.stdint cimport uint32_t
 from libc.string cimport memcmp, memcpy, memset, strlen
 
-from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, OK, error_set, hash64, min64, store64_be
+from pynori_core.base cimport E_CORRUPT, E_FOREIGN, E_NOT_FOUND, OK, error_set, hash64, min64, store64_be
 from pynori_core.encoding cimport (
     BLITTABLE_OBJECT, blittable_count, blittable_get, blittable_property, blittable_root, blittable_validate,
     builder_begin, builder_finish, builder_is_server_property, builder_name, builder_object_begin, builder_object_end,
@@ -90,7 +90,14 @@ cdef int extension_find(DocumentTables* tables, uint8_t kind, const uint8_t* key
     if name_size > EXTENSION_NAME_SIZE_MAX:
         return E_NOT_FOUND
     code = table_find(&tables.items, INDEX_ID, full, extension_key(kind, key, key_size, name, name_size, full), &entry)
+    if code == E_NOT_FOUND and has_foreign_owner(tables, kind, key, key_size):
+        return E_FOREIGN
     return code if code != OK else entry_row(tables, &entry, &row, item)
+
+
+cdef inline bint has_foreign_owner(const DocumentTables* tables, uint8_t kind, const uint8_t* key,
+                                   size_t key_size) noexcept nogil:
+    return key_size != 0 and belongs_to_document(kind) and is_foreign(tables.buckets, key, key_size)
 
 
 # ---- walks
@@ -99,6 +106,7 @@ cdef void extension_walk(ExtensionWalk* walk, DocumentTables* tables, uint8_t ki
                          const uint8_t* prefix, size_t prefix_size) noexcept nogil:
     walk.tables = tables
     walk.backwards = walk.deletions = walk.keys_only = walk.placed = walk.sought = walk.beyond = False
+    walk.is_foreign = has_foreign_owner(tables, kind, key, key_size)
     walk.name_offset = key_size + 3
     walk.prefix_size = extension_key(kind, key, key_size, prefix, min64(prefix_size, EXTENSION_NAME_SIZE_MAX + 1),
                                      walk.prefix)
@@ -153,6 +161,8 @@ cdef int extension_next_place(ExtensionWalk* walk) noexcept nogil:
     """Go to the name that is sought, or to the end of the prefix at which the walk begins, if that comes later."""
     cdef int order = 0
     cdef int code
+    if walk.is_foreign:
+        return E_FOREIGN
     if walk.sought:
         order = key_order(walk.key, min64(walk.key_size, walk.prefix_size), walk.prefix, walk.prefix_size)
     if not walk.sought or (order > 0 if walk.backwards else order < 0):

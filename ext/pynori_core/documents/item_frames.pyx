@@ -32,6 +32,7 @@ cdef struct Sender:                    # one call of `outgoing`
     VectorEntry skip[256]              # what the receiver has (VECTOR_ENTRIES_MAX)
     int own_count                      # entries of `own`
     VectorEntry own[256]               # counters of cluster-wide transactions that the receiver applies, from there on
+    const uint8_t* buckets             # that the receiver holds; NULL: all
     uint64_t until_ticks               # an item that was changed later waits; 0: none does
     uint64_t until_etag                # up to which no item waits
     uint64_t waiting_ticks             # of the item that waits
@@ -187,7 +188,7 @@ cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* 
     other version.
     """
     cdef uint8_t travels = kind_traits(item.header.kind).travels
-    if item.header.flags & ITEM_FROM_INDEX:
+    if item.header.flags & ITEM_FROM_INDEX or (sender.buckets != NULL and is_for_another_shard(sender, item)):
         return True
     if sender.plain and item.header.kind == ITEM_REVISION and item.header.flags & (
             ITEM_CONFLICTED | ITEM_RESOLVED | ITEM_DELETE_REVISION):
@@ -197,6 +198,11 @@ cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* 
     if item.header.kind != ITEM_REVISION and made_by_cluster_there(sender, item, vector, count):
         return True
     return sender.skip_count > 0 and skipped(sender, vector, count)
+
+
+cdef bint is_for_another_shard(const Sender* sender, const Item* item) noexcept nogil:
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    return is_foreign(sender.buckets, key, identifier_key(item.id, min64(item.header.id_size, ID_SIZE_MAX), key))
 
 
 cdef bint skipped(const Sender* sender, const VectorEntry* vector, int count) noexcept nogil:
@@ -376,15 +382,16 @@ cdef class Outgoing:
 
 def outgoing(DocumentStore store not None, uint64_t since, str skip not None, uint64_t items_max, uint64_t bytes_max,
              str own not None="", bint plain=False, uint64_t until_ticks=0, uint64_t until_etag=0,
-             uint8_t frame_version=FRAME_VERSION_CONTENT):
+             uint8_t frame_version=FRAME_VERSION_CONTENT, bytes buckets=None):
     """The items behind the etag `since` that a receiver does not have, whose change vector is `skip`.
 
     Whole user transactions, at least one and else at most `items_max` items and `bytes_max` bytes. `last_etag` is where
     to go on; `ended`: there was nothing behind it, and `vector` is what the database had seen then. own: entries of
     the counters of cluster-wide transactions, from which on the receiver applies them by itself. plain: it knows no
     extensions. until_ticks: unless 0, the frame ends before the first transaction behind `until_etag` with a later
-    change, and may be empty. frame_version: the latest that the receiver reads, unless it is plain. Blocks without the
-    GIL. Raises: InvalidArgument, VersionError (an extension is next, and `plain`), CorruptError.
+    change, and may be empty. frame_version: the latest that the receiver reads, unless it is plain. buckets: those of a
+    receiver that is a shard. Blocks without the GIL.
+    Raises: InvalidArgument, VersionError (an extension is next, and `plain`), CorruptError.
     """
     cdef Sender sender
     cdef Snapshot snapshot
@@ -405,6 +412,7 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
         raise_error(&error)
     sender.since = since
     sender.plain = plain
+    sender.buckets = bucket_bits(buckets)
     sender.version = FRAME_VERSION
     sender.version_max = FRAME_VERSION if plain else frame_version
     sender.until_ticks = until_ticks

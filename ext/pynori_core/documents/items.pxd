@@ -47,6 +47,7 @@ cdef class DocumentStore:
     cdef ForkMark fork_mark
     cdef Hints hints
     cdef void* kept_output         # an Output that waits for the next read, or NULL; atomic
+    cdef bytes bucket_bitmap       # what `tables.buckets` points into
     cdef list collection_names     # by number; filled as they are met
     cdef DiskHandle disk           # given in place of a directory: kept alive as long as the environment is open
 

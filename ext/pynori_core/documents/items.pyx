@@ -1,5 +1,7 @@
 """Open a database's environment, take snapshots of it, turn rows into JSON and into small Python objects."""
 
+from pynori_core.base import ForeignId
+
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING
 from cpython.unicode cimport PyUnicode_DecodeASCII
@@ -8,7 +10,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memset
 
 from pynori_core.base cimport (
-    COPY_NOGIL_BYTES, E_BUSY, E_CLOSED, E_CONFLICT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK,
+    COPY_NOGIL_BYTES, E_BUSY, E_CLOSED, E_CONFLICT, E_FOREIGN, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK,
     OUTPUT_BYTES_MAX, atomic_add32, atomic_load32, atomic_load_pointer, atomic_store32, compare_swap_pointer,
     copied_bytes, error_clear, error_exception, error_set, fork_forget, fork_watch, hash64, output_clear, output_init,
     output_release, raise_error, unlikely,
@@ -63,6 +65,13 @@ cdef class DocumentStore:
     def open(directory not None, str tag not None, *, str allow_unsafe_filesystem=None, bint read_only=False, key=None):
         """Open the database in a directory or on a DiskHandle, recovering it first; read_only: in memory alone."""
         return store_open(directory, None, tag, False, allow_unsafe_filesystem, read_only, key)
+
+    def hold_only(self, bytes buckets not None):
+        """Make this the store of a shard: an id of any other bucket is an error. Call it once, before any other use."""
+        if self.bucket_bitmap is not None:
+            raise ValueError("the buckets of a shard never change")
+        self.tables.buckets = bucket_bits(buckets)
+        self.bucket_bitmap = buckets
 
     def close(self):
         """Let the files go. Raises: Busy while a read or a stream is under way; reads are refused from then on."""
@@ -403,6 +412,8 @@ cdef object snapshot_exception(Snapshot* snapshot, int code):
         error_set(&error, code, b"a result that is not streamed must have at most 1024 MB (OUTPUT_BYTES_MAX)")
     elif code == E_NO_MEMORY:
         error_set(&error, code, b"no memory for the result")
+    elif code == E_FOREIGN:
+        error_set(&error, code, b"the request needs a document that another shard holds")
     else:
         error_set(&error, code, b"the database is inconsistent")
     return error_exception(&error)
@@ -416,6 +427,8 @@ cdef object snapshot_find_exception(Snapshot* snapshot, int code, const uint8_t*
     cdef Item item
     cdef int count = 0
     cdef int index
+    if code == E_FOREIGN:
+        return ForeignId(f"the request needs the document '{decode(key, key_size)}', which another shard holds")
     if code != E_CONFLICT or conflict_read(&snapshot.tables, key, key_size, etags, &count) != OK:
         return snapshot_exception(snapshot, code)
     id = ""
@@ -493,6 +506,8 @@ cdef int snapshot_find(Snapshot* snapshot, const uint8_t* key, size_t key_size, 
     code = table_find(&snapshot.tables.items, INDEX_ID, key, key_size, &entry)
     if code == OK and (<Cover*>entry.cover).kind != ITEM_DOCUMENT:
         return no_document(snapshot, &entry)
+    if code == E_NOT_FOUND and is_foreign(snapshot.tables.buckets, key, key_size):
+        return E_FOREIGN
     if code == OK:
         code = entry_row(&snapshot.tables, &entry, &row, item)
     if code == OK and snapshot.hints != NULL:

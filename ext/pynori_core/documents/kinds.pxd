@@ -116,3 +116,8 @@ cdef inline uint8_t sole_kind(uint64_t body_size) noexcept nogil:
 # Of an unknown kind: the row 0, which belongs nowhere.
 cdef inline const KindTraits* kind_traits(uint8_t kind) noexcept nogil:
     return &KINDS[kind if kind < ITEM_KINDS else 0]
+
+
+cdef inline bint belongs_to_document(uint8_t kind) noexcept nogil:
+    """Whether the id of a row of this kind is that of a document, and so decides which shard holds it."""
+    return kind != ITEM_CONTENT and kind != ITEM_NOTE

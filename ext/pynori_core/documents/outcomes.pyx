@@ -34,7 +34,12 @@ cdef class CommandResult:
         self.record = <const ResultHeader*><const char*>record
 
     def __reduce__(self):
-        return CommandResult, ((<const char*>self.record)[:self.record.size],)
+        return CommandResult, (self.record_bytes,)
+
+    @property
+    def record_bytes(self) -> bytes:
+        """The bytes from which the constructor makes the same result."""
+        return (<const char*>self.record)[:self.record.size]
 
     cdef const ResultHeader* header(self):
         return self.record

@@ -21,11 +21,14 @@ cdef class DocumentSnapshot:
     cdef DocumentStore store           # entered until the end
     cdef Snapshot snapshot
     cdef uint64_t state                # SnapshotState and calls inside, atomic
+    # None, or what is asked before the snapshot itself for a document by its id: (id, conflict_raises) -> a document
+    # of another shard, None if that has none, or NotImplemented if the id is this shard's.
+    cdef public object elsewhere
     cdef object __weakref__
     cdef int enter(self) except -1
     cdef int leave(self) except -1     # raises when what was read must not be used: see env_confirm
     cdef void exit(self) noexcept      # for who has no result
-    cdef StoredDocument read(self, str id, ItemForm form, bint raises)
+    cdef object read(self, str id, ItemForm form, bint raises)
 
 
 @cython.final

@@ -4,8 +4,8 @@ cimport cython
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 
 from pynori_core.base cimport (
-    E_CLOSED, E_CONFLICT, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_add64, atomic_load32, atomic_load64, atomic_store64,
-    Output, compare_swap64, error_clear, output_init, output_release,
+    E_CLOSED, E_CONFLICT, E_FOREIGN, E_NOT_FOUND, E_TOO_LARGE, OK, Output, atomic_add64, atomic_load32, atomic_load64,
+    atomic_store64, compare_swap64, error_clear, output_init, output_release,
 )
 from pynori_core.storage cimport env_confirm_or_raise
 
@@ -79,7 +79,7 @@ cdef class DocumentSnapshot:
         if atomic_add64(&self.state, <uint64_t>-1) == SNAPSHOT_CLOSED:
             snapshot_last_out(self)
 
-    cdef StoredDocument read(self, str id, ItemForm form, bint raises):
+    cdef object read(self, str id, ItemForm form, bint raises):
         cdef uint8_t key[ID_KEY_SIZE_MAX]
         cdef size_t key_size
         cdef Snapshot view
@@ -88,6 +88,8 @@ cdef class DocumentSnapshot:
         cdef Text text = text_of(id)
         if text.size == 0 or text.size > ID_SIZE_MAX:
             return None
+        if self.elsewhere is not None and (foreign := self.elsewhere(id, raises)) is not NotImplemented:
+            return foreign
         self.enter()
         try:
             snapshot_view(&self.snapshot, &view)
@@ -120,6 +122,8 @@ cdef class DocumentSnapshot:
         try:
             snapshot_view(&self.snapshot, &view)
             code = table_find(&view.tables.items, INDEX_ID, <char*>key, len(key), &entry) if key else E_NOT_FOUND
+            if code == E_NOT_FOUND and key and is_foreign(view.tables.buckets, key, len(key)):
+                code = E_FOREIGN
             if code == E_NOT_FOUND:
                 return None
             if code == OK:

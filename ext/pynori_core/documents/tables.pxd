@@ -161,6 +161,7 @@ cdef struct DocumentTables:            # bound to one transaction
     uint8_t database_id[16]
     uint32_t tag                       # of this node, for what is written now
     uint32_t format                    # of the tables when they were opened
+    const uint8_t* buckets             # of a shard, see buckets.pxd; NULL: the database holds all ids
 
 cdef struct Item:                      # a row taken apart; pointers live as long as the row
     uint64_t etag

@@ -2,11 +2,16 @@
 
 from libc.stdint cimport uint32_t, uint64_t
 
-from pynori_core.base cimport E_TOO_LARGE, OK, error_set, output_clear, unlikely
+from pynori_core.base cimport E_FOREIGN, E_TOO_LARGE, OK, error_set, output_clear, unlikely
 from pynori_core.documents cimport (
     COMMAND_CHECK, COMMAND_DELETE, COMMAND_DELETE_PREFIX, COMMAND_EXTEND, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PUT,
-    COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, Command, command_decode,
+    COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, Command, command_bucket, command_decode, has_bucket,
 )
+
+
+cdef inline bint is_misplaced(const Writer* writer, const Command* command) noexcept nogil:
+    cdef int bucket = command_bucket(command)
+    return bucket >= 0 and not has_bucket(writer.tables.buckets, <uint32_t>bucket)
 
 
 cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Output* results,
@@ -20,7 +25,9 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     output_clear(&writer.deferred)
     while position < size:
         command_decode(commands + position, &command)
-        if command.header.kind == COMMAND_PUT:
+        if unlikely(writer.tables.buckets != NULL) and is_misplaced(writer, &command):
+            code = E_FOREIGN
+        elif command.header.kind == COMMAND_PUT:
             code = put(writer, &command, results, failure)
         elif command.header.kind == COMMAND_DELETE:
             code = delete(writer, &command, results, failure)
@@ -56,6 +63,9 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             if code == E_TOO_LARGE:
                 error_set(&failure.detail, code, b"a document with its extensions' names is limited to 64 MB "
                           b"(DOCUMENT_SIZE_BYTES_MAX), and a change vector 255 entries (VECTOR_ENTRIES_MAX)")
+            if code == E_FOREIGN:
+                error_set(&failure.detail, code, b"the command for '%.*s' needs a document that another shard holds",
+                          shown_size(command.id, command.header.id_size), command.id)
             error_set(&failure.detail, code, b"command %u of the batch failed", index)
             return code
         position += command.header.size

@@ -47,6 +47,7 @@ cdef struct Writer:
     uint64_t now_max                   # ticks that `now` does not exceed, whatever the clock says; atomic. 0: none
     void* validated_keys               # of a CollectionFilter: the collections with a schema; atomic. NULL: none
     uint32_t id_tag                    # ends the ids that the writer makes; atomic. 0: the node's tag does
+    uint64_t id_number                 # in the last id that the writer of a shard has made
     uint64_t user_txn                  # number of the user transaction being executed
     WriterCollection collections[32]
     uint32_t next_collection           # where the next one is remembered

@@ -5,8 +5,8 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_load32, atomic_load64, error_set, likely, max64, min64,
-    output_append, output_init, output_release, output_reserve, unlikely,
+    E_CORRUPT, E_FOREIGN, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_load32, atomic_load64, error_set, likely,
+    max64, min64, output_append, output_init, output_release, output_reserve, unlikely,
 )
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LARGE, COVER_SIMPLE_VECTOR, COVER_SPELLING, DATABASE_ID_SIZE, ETAG_MAX,
@@ -14,9 +14,9 @@ from pynori_core.documents cimport (
     TABLES_FORMAT_CONTENT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_OLDER, AgreedOrder, CommandHeader, ItemHeader,
     KindTraits, ResultHeader, collection_create, collection_find, collection_read, collection_write, conflict_delete,
     conflict_read, cover_flags, cover_offset, cover_set_offset, departure_add, entry_refuse, identifier_key,
-    identifier_spelling, item_decode, item_vector, kind_extends, kind_known, kind_traits, known_read, known_write,
-    rows_count, state_read, state_write, tables_bind, tables_home, tables_listed, tables_set, tag_format, timestamp_now,
-    vector_compare, vector_etag, vector_merge,
+    identifier_spelling, is_foreign, item_decode, item_vector, kind_extends, kind_known, kind_traits, known_read,
+    known_write, prefix_head_size, rows_count, state_read, state_write, tables_bind, tables_home, tables_listed,
+    tables_set, tag_format, timestamp_now, vector_compare, vector_etag, vector_merge,
 )
 from pynori_core.trees cimport (
     INLINE_SIZE_MAX, SET_ALL, Value, set_add, set_remove, table_append, table_delete, table_find, table_index_put,
@@ -25,6 +25,7 @@ from pynori_core.trees cimport (
 
 cdef enum:
     MAKE_ID_TRIES_MAX = 20000          # with steps that grow, they pass over ten billion ids that are taken
+    SHARD_ID_TRIES_MAX = 33554432      # enough to find an id for a shard of one bucket
 
 
 cdef int broken(Writer* writer, const char* what) noexcept nogil:
@@ -269,35 +270,54 @@ cdef int subject_make_id(Writer* writer, const Command* command, Subject* subjec
     A new instance has lower etags than the one that it replaces, so it may meet a long run of ids with its tag.
     """
     cdef uint64_t tries
-    cdef size_t size
-    cdef uint64_t number
     cdef uint64_t spelling
-    cdef int digit
-    cdef int code
-    memcpy(writer.id, command.id, command.header.id_size)
+    cdef int code = OK
     for tries in range(MAKE_ID_TRIES_MAX):
-        size = command.header.id_size
-        number = subject.etag
-        for digit in range(ID_NUMBER_DIGITS):
-            writer.id[size + ID_NUMBER_DIGITS - 1 - digit] = <uint8_t>(c'0' + number % 10)
-            number //= 10
-        size += ID_NUMBER_DIGITS
-        writer.id[size] = c'-'
-        size += 1 + tag_format(atomic_load32(&writer.id_tag) or writer.tables.tag, <char*>writer.id + size + 1)
-        subject.id = writer.id
-        subject.id_size = size
-        subject.key = writer.key
-        subject.key_size = identifier_key(writer.id, size, writer.key)
-        code = subject_find(writer, subject)
+        if writer.tables.buckets == NULL:
+            subject_number(writer, command, subject, subject.etag, 0)
+        else:
+            code = subject_number_in_shard(writer, command, subject)
+        code = code or subject_find(writer, subject)
         if code != OK:
             return code
         if not subject.exists and not subject.conflicted:
-            if identifier_spelling(subject.id, size, subject.key, subject.key_size, &spelling):
+            if identifier_spelling(subject.id, subject.id_size, subject.key, subject.key_size, &spelling):
                 subject.fresh.spelling = spelling
                 subject.fresh.flags = COVER_SPELLING
             return OK
         subject.etag += 1 + tries * tries // 256
     return E_INVALID
+
+
+cdef int subject_number_in_shard(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
+    """Give the subject an id of this shard. Its number is the time in ticks, so that ids ascend across all shards."""
+    cdef size_t head_size = prefix_head_size(command.id, command.header.id_size)
+    for _ in range(SHARD_ID_TRIES_MAX):
+        writer.id_number = max64(writer.id_number + 1, writer.now)
+        subject_number(writer, command, subject, writer.id_number, head_size)
+        if not is_foreign(writer.tables.buckets, subject.key, subject.key_size):
+            return OK
+    return E_FOREIGN
+
+
+cdef void subject_number(Writer* writer, const Command* command, Subject* subject, uint64_t number,
+                         size_t head_size) noexcept nogil:
+    """Complete the id of a command. With a `head_size`, "a/$b$/" becomes "a/", the number, the tag and "$b"."""
+    cdef size_t size = head_size or command.header.id_size
+    cdef size_t tail_size = command.header.id_size - head_size - 2 if head_size else 0
+    cdef int digit
+    memcpy(writer.id, command.id, size)
+    for digit in range(ID_NUMBER_DIGITS):
+        writer.id[size + ID_NUMBER_DIGITS - 1 - digit] = <uint8_t>(c'0' + number % 10)
+        number //= 10
+    size += ID_NUMBER_DIGITS
+    writer.id[size] = c'-'
+    size += 1 + tag_format(atomic_load32(&writer.id_tag) or writer.tables.tag, <char*>writer.id + size + 1)
+    memcpy(writer.id + size, command.id + head_size, tail_size)
+    subject.id = writer.id
+    subject.id_size = size + tail_size
+    subject.key = writer.key
+    subject.key_size = identifier_key(writer.id, subject.id_size, writer.key)
 
 
 cdef int subject_keep_spelling(Writer* writer, Subject* subject) noexcept nogil:

@@ -10,16 +10,16 @@ from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t, uint8_t, uint16_t, uint
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_INVALID, E_NOT_FOUND, OK, Output, error_set, load16, load32, load64, load64_be, output_append,
-    output_clear, output_init, output_release,
+    E_CORRUPT, E_FOREIGN, E_INVALID, E_NOT_FOUND, OK, Output, error_set, load16, load32, load64, load64_be,
+    output_append, output_clear, output_init, output_release,
 )
 from pynori_core.documents cimport (
     ID_SIZE_MAX, ITEM_INTERIM, ITEM_SEGMENT, ITEM_SERIES, LANE_SIZE, PACKED_ENTRY_SIZE, SEGMENT_ENTRIES_FULL,
     SEGMENT_SIZE_FULL, SERIES_APPEND, SERIES_COPY, SERIES_DELETE, SERIES_FORMAT, SERIES_INCREMENT, SERIES_TAG_SIZE_MAX,
     SERIES_TIME_MAX, SERIES_WIDTH_MAX, TIMESTAMP_TEXT_SIZE, CommandFailure, Segment, SegmentCoder, SegmentEncoder,
-    Series, SeriesEntry, SeriesExtent, SeriesHeader, SeriesReader, segment_begin, segment_decode, segment_encode,
-    segment_rewind, series_add, series_advance, series_close, series_damaged, series_following, series_init,
-    series_lane, series_measure, series_open, series_pack, series_row_name, series_segment, series_step,
+    Series, SeriesEntry, SeriesExtent, SeriesHeader, SeriesReader, is_foreign, segment_begin, segment_decode,
+    segment_encode, segment_rewind, series_add, series_advance, series_close, series_damaged, series_following,
+    series_init, series_lane, series_measure, series_open, series_pack, series_row_name, series_segment, series_step,
     timestamp_format,
 )
 from pynori_core.encoding cimport (
@@ -372,6 +372,8 @@ cdef int series_operate(SeriesWrite* write, SeriesBytes* rest, CommandFailure* f
     if operation != SERIES_COPY or not series_take_text(rest, &id) or not series_take_text(rest, &name):
         return E_INVALID
     series_init(&source, &write.writer.tables, id.at, id.size, name.at, name.size)
+    if is_foreign(write.writer.tables.buckets, source.key, source.key_size):
+        return E_FOREIGN
     return owner_open(write.writer, &source_owner, id.at, id.size) \
         or series_require(write.writer, &source_owner, failure) or series_transfer(write, &source, low, high, False)
 

@@ -10,6 +10,7 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import Record, all_tasks
+from pynori.cluster.model.sharding import plain_name
 from pynori.errors import InvalidArgument, LimitExceeded
 
 SERVER_WIDE = "backups"  # a key of the table `cluster`
@@ -51,7 +52,7 @@ def delete_server_wide(view: View, fields: Fields, index: int) -> None:
 
 def with_server_wide(view: View, record: Record) -> Record:
     """The record with a copy of each server-wide task that concerns it, and with no other copies."""
-    name, listed = record["DatabaseName"], backup_tasks(record)
+    name, listed = plain_name(record["DatabaseName"]), backup_tasks(record)
     ids = {task[ORIGIN]: task["TaskId"] for task in listed if task.get(ORIGIN)}
     tasks = [task for task in listed if not task.get(ORIGIN)]
     taken = {task["TaskId"] for task in all_tasks(record)}

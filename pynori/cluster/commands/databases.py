@@ -22,9 +22,9 @@ from pynori.cluster.commands import (
 )
 from pynori.cluster.commands.compare_exchange import forget_expiry
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model import database_topology, sharding, topology
 from pynori.cluster.model.compare_exchange import TRANSACTIONS, VALUES
-from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.records import Record, group_id, instances, values_id
 from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftConcurrency
 
 # ---------------------------------------------------------------- create
@@ -32,8 +32,8 @@ from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftCon
 
 def create_alone(view: View, fields: Fields, index: int) -> None:
     """A database of one instance. fields: record, complete but for the stamp of its topology."""
-    record = _new_record(view, fields)
-    view.put_record({**record, "Topology": _stamped(record["Topology"], index)}, index)
+    record = new_record(view, fields)
+    view.put_record({**record, "Topology": stamped(record["Topology"], index)}, index)
     view.put("creating", record["DatabaseName"].lower(), True)
     # A deletion of an earlier database of this name has ended before this; its note must not meet the new one.
     view.delete("deleting", record["DatabaseName"].lower())
@@ -41,27 +41,27 @@ def create_alone(view: View, fields: Fields, index: int) -> None:
 
 def create(view: View, fields: Fields, index: int) -> None:
     """fields: record, its members those that the client has named; factor; candidates, away: see `place`."""
-    record = backups.with_server_wide(view, _new_record(view, fields))
+    record = backups.with_server_wide(view, new_record(view, fields))
     asked = record["Topology"]
-    _check_nodes(view, asked["Members"])
+    check_nodes(view, asked["Members"])
     others = (view.get("records", key)["Topology"] for key in view.keys("records"))
     candidates = [tag for tag in fields["candidates"] if tag not in _strangers(view, fields["candidates"])]
     members = database_topology.place(fields["factor"], asked["Members"], candidates, fields["away"], others)
     placed = {**asked, "Members": members, "ReplicationFactor": len(members)}
-    view.put_record({**record, "Topology": _stamped(placed, index)}, index)
+    view.put_record({**record, "Topology": stamped(placed, index)}, index)
     view.put("creating", record["DatabaseName"].lower(), {"nodes": members})
 
 
-def _new_record(view: View, fields: Fields) -> Record:
+def new_record(view: View, fields: Fields) -> Record:
     record: Record = fields["record"]
-    if view.get("records", record["DatabaseName"].lower()) is not None:
+    if view.get("records", record["DatabaseName"].lower()) is not None or view.groups(record["DatabaseName"]):
         raise AlreadyExists(f"Database '{record['DatabaseName']}' already exists!")
     if len(view.keys("records")) >= limits.DATABASES_MAX:
         raise LimitExceeded(f"a cluster can have at most {limits.DATABASES_MAX} databases (DATABASES_MAX)")
     return record
 
 
-def _check_nodes(view: View, tags: Iterable[str]) -> None:
+def check_nodes(view: View, tags: Iterable[str]) -> None:
     """Raises: InvalidArgument. An instance on no node would be waited for in vain."""
     for tag in _strangers(view, tags):
         raise InvalidArgument(f"node '{tag}' is not in the cluster, so it cannot hold the database")
@@ -73,7 +73,7 @@ def _strangers(view: View, tags: Iterable[str]) -> list[str]:
     return [] if known is None else [tag for tag in tags if tag not in topology.nodes(known)]
 
 
-def _stamped(changed: Mapping[str, Any], index: int) -> dict[str, Any]:
+def stamped(changed: Mapping[str, Any], index: int) -> dict[str, Any]:
     return {**changed, "Stamp": {"Index": index, "Term": 1, "LeadersTicks": -2}}
 
 
@@ -91,7 +91,7 @@ def update(view: View, fields: Fields, index: int) -> None:
     record = dict(fields["record"])
     record["DatabaseName"] = current["DatabaseName"]
     if record["Topology"] != current["Topology"]:
-        record["Topology"] = _stamped(record["Topology"], index)
+        record["Topology"] = stamped(record["Topology"], index)
     if record.get("Client") is not None and record["Client"] != current.get("Client"):
         record["Client"] = {**record["Client"], "Etag": index}
     view.put_record(record, index)
@@ -112,12 +112,12 @@ def put_topology(view: View, record: Record, changed: Mapping[str, Any], index: 
     """Give a database another topology. New instances have files to make; those that are gone have none to make."""
     before, after = instances(record), database_topology.instances(changed)
     fresh = [tag for tag in after if tag not in before]
-    _check_nodes(view, fresh)
+    check_nodes(view, fresh)
     instance_files.forget_unmade(view, record, [tag for tag in before if tag not in after])
     if fresh:
         instance_files.note_unmade(view, record, fresh)
     released = indexes.release_nodes(record, changed["Members"], index)
-    view.put_record({**released, "Topology": _stamped(changed, index)}, index)
+    view.put_record({**released, "Topology": stamped(changed, index)}, index)
     transactions.forget_applied(view, view.record(record["DatabaseName"]))
 
 
@@ -176,22 +176,28 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
 
 
 def _forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:
+    """Remove a group. What the shards of a database share goes with the last of them."""
     key = record["DatabaseName"].lower()
-    if not keeps_permissions:
-        certificates.forget_database(view, key, certificates.PREFIX)
-        certificates.forget_database(view, key, tokens.PREFIX)
     view.delete("records", key)
     view.delete("creating", key)
     view.delete(task_statuses.STATUSES, key)
     subscriptions.forget_database(view, key)
-    for identity in view.keys("identities", f"{key}/"):
+    if sharding.is_shard(record):
+        transactions.forget_group(view, group_id(record))
+        if view.groups(key):
+            return
+    database = sharding.plain_name(key)
+    if not keeps_permissions:
+        certificates.forget_database(view, database, certificates.PREFIX)
+        certificates.forget_database(view, database, tokens.PREFIX)
+    for identity in view.keys("identities", f"{database}/"):
         view.delete("identities", identity)
     _start_purge(view, record)
 
 
 def _start_purge(view: View, record: Mapping[str, Any]) -> None:
     """A database goes. What lies in large tables follows with the command `purge`."""
-    group = group_id(record)
+    group = values_id(record)
     if view.get("compare_exchange_counts", group) or view.get("cluster_transactions", group):
         view.put("purging", group, True)
     view.delete("cluster_transactions", group)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model.sharding import plain_name
 from pynori.errors import InvalidArgument, LimitExceeded
 
 
@@ -32,7 +33,7 @@ def seed(view: View, fields: Fields, index: int) -> int:
 
 def _key(view: View, fields: Fields) -> str:
     view.record(fields["database"])
-    return f"{fields['database'].lower()}/{_spelling(fields['name'])}"
+    return f"{plain_name(fields['database']).lower()}/{_spelling(fields['name'])}"
 
 
 def _spelling(name: str) -> str:

@@ -20,7 +20,8 @@ from pynori.cluster.model.compare_exchange import (
     value_place,
 )
 from pynori.cluster.model.records import Record, group_id, instances
-from pynori.errors import ClusterTransactionConcurrency
+from pynori.cluster.model.sharding import ShardMap, State, is_shard
+from pynori.errors import ClusterTransactionConcurrency, ShardMoved
 
 Violation = tuple[str, dict[str, Any]]  # a message, and its shape for clients
 
@@ -52,6 +53,7 @@ def transact(view: View, fields: Fields, index: int) -> None:
     """
     record = view.record(fields["database"])
     documents: list[dict[str, Any]] = fields["documents"]
+    parts = _parts(view, record, documents)
     violations = [*_check_changes(view, record, fields["changes"])]
     if fields["guarded"]:
         violations += _check_guards(view, record, documents)
@@ -69,9 +71,24 @@ def transact(view: View, fields: Fields, index: int) -> None:
             value = StoredValue(index, change["key"], change["value"].encode(), change.get("expires", 0))
             compare_exchange.store(view, place, value)
     if documents:
-        _keep(view, record, fields, index)
+        for part_record, part in parts:
+            _keep(view, part_record, {**fields, "documents": part}, index)
         if fields["guarded"]:
             _guard(view, record, fields, index)
+
+
+def _parts(view: View, record: Record, documents: list[dict[str, Any]]) -> list[tuple[Record, list[dict[str, Any]]]]:
+    """Return the record of each group that gets some of the documents, and those. Raises ShardMoved behind a fence."""
+    if not is_shard(record) or not documents:
+        return [(record, documents)]
+    shard_map = ShardMap(view.groups(record["DatabaseName"]))
+    by_name: dict[str, list[dict[str, Any]]] = {}
+    for document in documents:
+        shard = shard_map.shard_of(document["id"])
+        if shard.state is State.FENCED:
+            raise ShardMoved(f"{shard.title} is being replaced by other shards")
+        by_name.setdefault(shard.name, []).append(document)
+    return [(view.record(name), part) for name, part in by_name.items()]
 
 
 def _keep(view: View, record: Record, fields: Fields, index: int) -> None:
@@ -172,6 +189,14 @@ def forget_applied(view: View, record: Mapping[str, Any]) -> None:
     until = min(still.get(tag, 0) for tag in nodes)
     if until:
         _forget(view, group, until)
+
+
+def forget_group(view: View, group: str) -> None:
+    """Remove the transactions of a shard that is gone. It has few, because its instances report what they apply."""
+    for place in view.keys(TRANSACTIONS, f"{group}/"):
+        view.delete_existing(TRANSACTIONS, place)
+    view.delete("cluster_transactions", group)
+    view.delete("transactions_applied", group)
 
 
 def _forget(view: View, group: str, until: int) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
+from pynori.cluster.model import sharding
 from pynori.cluster.model.records import Record
 from pynori.errors import DatabaseDoesNotExist
 
@@ -104,5 +105,22 @@ class View:
         return record
 
     def put_record(self, record: Mapping[str, Any], index: int) -> None:
-        """Store a record that the command with this raft index has changed."""
-        self.put("records", record["DatabaseName"].lower(), {**record, "Etag": index})
+        """Store a record that the command with this raft index has changed. All shards get new definitions."""
+        key = record["DatabaseName"].lower()
+        before = self.get("records", key)
+        self.put("records", key, {**record, "Etag": index})
+        if before is None or not sharding.is_shard(record):
+            return
+        shared = sharding.shared_fields(record)
+        if shared != sharding.shared_fields(before):
+            for group in self.groups(key):
+                self.put(
+                    "records", group["DatabaseName"].lower(), {**shared, **sharding.own_fields(group), "Etag": index}
+                )
+
+    def groups(self, name: str) -> list[Record]:
+        """Return the records of all groups of the sharded database to which a name belongs; none if it is unsharded."""
+        database = sharding.plain_name(name).lower()
+        keys = [database, *sorted(self.keys("records", database + sharding.SEPARATOR))]
+        records = (self.get("records", key) for key in keys)
+        return [record for record in records if record is not None and sharding.is_shard(record)]

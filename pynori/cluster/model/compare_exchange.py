@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.cluster.model.records import group_id
+from pynori.cluster.model.records import group_id, values_id
 from pynori.errors import CompareExchangeKeyTooBig, InvalidArgument
 
 GUARD_INDEX = re.compile(r"TRXN:(\d+)-([A-Za-z0-9+/]+)")
@@ -123,7 +123,7 @@ def check_key(key: str) -> str:
 
 def value_place(record: Mapping[str, Any], key: str) -> str:
     """Where the value of a database under a compare-exchange key lies in the table VALUES."""
-    return f"{group_id(record)}/{key.lower()}"
+    return f"{values_id(record)}/{key.lower()}"
 
 
 def group_of(place: str) -> str:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.model import database_topology
+from pynori.cluster.model import database_topology, sharding
 from pynori.errors import InvalidArgument, InvalidName
 
 Record = dict[str, Any]
@@ -132,6 +132,7 @@ def new_record(given: Mapping[str, Any], named: list[str], ids: tuple[str, str])
     """
     check_name(given.get("DatabaseName"))
     checked_lock_mode(given.get("LockMode") or "Unlock")
+    given = sharding.without_sharding(given)
     record = complete({**given, ENCRYPTED_FILES: True} if given.get("Encrypted") else given)
     asked = given.get("Topology") or {}
     record["Topology"] = database_topology.new(named, ids, bool(asked.get("DynamicNodesDistribution")))
@@ -150,6 +151,11 @@ def instances(record: Mapping[str, Any]) -> list[str]:
 def group_id(record: Mapping[str, Any]) -> str:
     """What tells a database from another one that has or had its name."""
     return str(record["Topology"]["DatabaseTopologyIdBase64"])
+
+
+def values_id(record: Mapping[str, Any]) -> str:
+    """Return the id under which a database has its compare-exchange values. The shards of a database share it."""
+    return str(record[sharding.SHARDED_DATABASE]["Id"]) if sharding.is_shard(record) else group_id(record)
 
 
 def all_tasks(record: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:

@@ -42,6 +42,7 @@ from pynori.cluster.state.questions import ask_while_connected
 from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.cluster.state.shapes import Shapes
+from pynori.cluster.state.sharded import ShardedDatabases
 from pynori.cluster.state.tokens import Tokens
 from pynori.cluster.state.transactions import ClusterWideTransactions
 from pynori.errors import OperationFailed, OutcomeNotKnown
@@ -105,6 +106,7 @@ class ClusterState(Replica):
         self.on_report: Callable[[bytes], None] = lambda payload: None
 
         self.records = DatabaseRecords(self, rand, self.supports)
+        self.sharded = ShardedDatabases(self)
         self.files = InstanceFiles(self)
         self.definitions = Definitions(self)
         self.client_configuration = ClientConfiguration(self, self.records)
@@ -118,6 +120,7 @@ class ClusterState(Replica):
         self.naming = Naming(self.tables["cluster"])
 
         self._change_listeners: Listeners[[Changed]] = Listeners()
+        self._change_listeners.add(self.sharded.changed)
         self._change_listeners.add(self.naming.changed)
         self._change_listeners.add(self.compare_exchange.changed)
         self._node_listeners: Listeners[[]] = Listeners()

@@ -21,7 +21,7 @@ from pynori.cluster.model.compare_exchange import (
     read_stored,
     value_place,
 )
-from pynori.cluster.model.records import RESTORED_AT, group_id
+from pynori.cluster.model.records import RESTORED_AT, values_id
 from pynori.cluster.state.replica import Replica
 from pynori.errors import CompareExchangeKeyTooBig, DatabaseDoesNotExist, InvalidArgument
 from pynori.runtime.clock import Clock, wire_ticks
@@ -41,7 +41,7 @@ class CompareExchange:
     def __init__(self, replica: Replica, clock: Clock) -> None:
         self._replica = replica
         self._clock = clock
-        self._watchers: dict[str, Callable[[], None]] = {}  # by the id of a group
+        self._watchers: dict[str, list[Callable[[], None]]] = {}  # by `values_id`
         self._unchanged_since: dict[str, int] = {}  # likewise
 
     def get(self, db: str, key: str) -> StoredValue | None:
@@ -69,12 +69,15 @@ class CompareExchange:
         return None if stored is None else bytes(msgspec.json.decode(stored.value, type=ObjectOnly).object)
 
     def watch(self, group: str, watcher: Callable[[], None]) -> Callable[[], None]:
-        """Have `watcher` called when values of a group have changed. Returns what ends that. One watches a group."""
-        self._watchers[group] = watcher
+        """Have `watcher` called when values of a group have changed. Returns what ends that."""
+        watchers = self._watchers.setdefault(group, [])
+        watchers.append(watcher)
 
         def stop() -> None:
-            if self._watchers.get(group) is watcher:
-                del self._watchers[group]
+            if watcher in watchers:
+                watchers.remove(watcher)
+                if not watchers:
+                    del self._watchers[group]
 
         return stop
 
@@ -90,7 +93,8 @@ class CompareExchange:
             self._unchanged_since.pop(group, None)
         groups |= {key for table, key in changed if table == COUNTS and key in counts}
         for group in groups & self._watchers.keys():
-            self._watchers[group]()
+            for watcher in tuple(self._watchers[group]):
+                watcher()
 
     def scan(self, db: str, prefix: str, skip: int, count: int, after: str = "") -> list[StoredValue]:
         """Values whose keys begin with `prefix`, by key: `count` of them, behind the key `after` and `skip` more."""
@@ -104,7 +108,7 @@ class CompareExchange:
 
     def count(self, db: str) -> int:
         """How many values a database has."""
-        counted = self._replica.tables["compare_exchange_counts"].get(group_id(self._replica.record(db)))
+        counted = self._replica.tables["compare_exchange_counts"].get(values_id(self._replica.record(db)))
         return 0 if counted is None else int(counted)
 
     async def put(

@@ -9,7 +9,7 @@ from weakref import WeakValueDictionary
 
 from pynori import limits
 from pynori.cluster.commands import levels, supervisor
-from pynori.cluster.model import database_topology, records, topology
+from pynori.cluster.model import database_topology, records, sharding, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.cluster.model.records import Record
@@ -76,9 +76,12 @@ class DatabaseRecords:
         return records.group_id(self._replica.record(name))
 
     def topologies(self) -> dict[str, Topology]:
-        """The topologies of all databases that are not disabled, by lower-case name; shared: not to be changed."""
-        found = self._replica.tables["records"]
-        return {key: record["Topology"] for key, record in found.items() if not record["Disabled"]}
+        """The topologies of all groups that are neither disabled nor retired, by lower-case name; not to be changed."""
+        return {
+            key: record["Topology"]
+            for key, record in self._replica.tables["records"].items()
+            if not record["Disabled"] and sharding.state_of(record) is not sharding.State.RETIRED
+        }
 
     # ------------------------------------------------------------ changing
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pynori.cluster.commands import requests
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state.replica import Replica
 
 
@@ -30,7 +31,7 @@ class Identities:
 
     def last(self, db: str) -> dict[str, int]:
         """The last value of each identity of a database, by name with its bar: {"users|": 3}."""
-        prefix = db.lower() + "/"
+        prefix = plain_name(db).lower() + "/"
         return {
             key.removeprefix(prefix): int(value)
             for key, value in self._replica.tables["identities"].items()

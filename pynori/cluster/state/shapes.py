@@ -9,6 +9,7 @@ from typing import Any
 
 from pynori.cluster.membership.gossip import Gossip
 from pynori.cluster.model import records, topology
+from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.runtime.clock import Clock
 from pynori.runtime.resources import processors
@@ -29,6 +30,15 @@ class Shapes:
         """
         found = records.topology_nodes(self._replica.record(name), urls or self._replica.node_urls(url))
         return {**found, "Etag": self.database_topology_etag(name)}
+
+    def sharded_topology(self, shard_map: ShardMap, urls: Mapping[str, str]) -> dict[str, Any]:
+        """Return what `/topology` answers for a sharded database: the nodes that orchestrate its requests."""
+        members = {"Members": shard_map.nodes(), "Rehabs": [], "Promotables": []}
+        found = records.topology_nodes({"DatabaseName": shard_map.name, "Topology": members}, urls)
+        return {**found, "Etag": self.sharded_topology_etag(shard_map)}
+
+    def sharded_topology_etag(self, shard_map: ShardMap) -> int:
+        return max(shard_map.topology_index, int(self._replica.topology["etag"]))
 
     def database_topology_etag(self, name: str) -> int:
         """The number to compare with a request's Topology-Etag: it grows also when a node gets another address."""

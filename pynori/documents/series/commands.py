@@ -142,3 +142,26 @@ def _packed_name(id: str, name: str) -> bytes:
             f"({SERIES_NAME_SIZE_BYTES_MAX})"
         )
     return struct.pack("<H", len(spelling)) + spelling
+
+
+def source_ids(payload: bytes) -> list[str]:
+    """Return the ids of the documents from which the command with this payload copies entries."""
+    ids = []
+    _, offset = _text_at(payload, 1)
+    while offset < len(payload):
+        operation = payload[offset]
+        if operation in (APPEND, INCREMENT):
+            offset += struct.calcsize("<BI") + struct.unpack_from("<BI", payload, offset)[1]
+            continue
+        offset += struct.calcsize("<Bqq")
+        if operation == COPY:
+            id, offset = _text_at(payload, offset)
+            _, offset = _text_at(payload, offset)
+            ids.append(id)
+    return ids
+
+
+def _text_at(payload: bytes, offset: int) -> tuple[str, int]:
+    """Return a string that follows its size, and the offset after it."""
+    end = offset + 2 + struct.unpack_from("<H", payload, offset)[0]
+    return payload[offset + 2 : end].decode(), end

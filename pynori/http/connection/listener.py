@@ -24,6 +24,7 @@ from pynori_core.http import Shared
 from pynori_core.net import Network
 
 from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model.sharding import ShardMap
 from pynori.config import Settings
 from pynori.errors import BadRequest, Overloaded, PynoriError
 from pynori.http.connection.deadlines import ListenerLimits, check_time
@@ -42,6 +43,7 @@ from pynori.http.core.router import Router
 from pynori.http.core.shapes import error_response
 from pynori.http.core.stopping import StoredWaits
 from pynori.http.routes import ROUTES
+from pynori.http.sharded.table import register_calls
 from pynori.limits import BUDGET_PARTS, COLD_WAIT_MS_MAX, COMPRESSED_SIZE_BYTES_MIN, DATABASES_MAX, SHUTDOWN_RESPONSE_MS
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.locking import OwningThread
@@ -90,6 +92,7 @@ class Listener:
         self.find = router.find
         self.limits = limits
         self.unloaded: Collection[str] = ()
+        self.sharded: Mapping[str, ShardMap] = {}
         self.gates: Mapping[str, Gate] = {}
         size_bytes = limits.budget_bytes or budget_bytes(Settings()) // BUDGET_PARTS
         self.bodies = Budget(size_bytes, "request bodies", limits.budget_wait_ms)
@@ -336,7 +339,10 @@ class Listener:
             self._owner.check()
             if len(self._etags) >= DATABASES_MAX:
                 self._etags.clear()
-            if not state.records.has(database_name):
+            if (shard_map := state.sharded.get(database_name)) is not None:
+                configuration_etag, _ = state.client_configuration.get(shard_map.record_name)
+                known = (state.raft_index, state.shapes.sharded_topology_etag(shard_map), configuration_etag)
+            elif not state.records.has(database_name):
                 known = (state.raft_index, -1, -1)
             else:
                 configuration_etag, _ = state.client_configuration.get(database_name)
@@ -364,6 +370,8 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     size_bytes = limits.budget_bytes or budget_bytes(server.settings) // BUDGET_PARTS
     listener = Listener(server, Router(ROUTES), replace(limits, budget_bytes=size_bytes))
     listener.unloaded = server.databases.unloaded
+    listener.sharded = server.state.sharded.maps
+    register_calls(listener)
     listener.gates = server.databases.tenants.gates.by_name
     listener.audit = server.audit
     listener.workers = set()

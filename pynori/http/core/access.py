@@ -10,6 +10,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum
 
+from pynori.cluster.model.sharding import plain_name
+
 
 class Permission(IntEnum):
     """What a route needs, from nothing to the whole cluster. Who holds one holds those before it."""
@@ -52,7 +54,7 @@ class Caller:
     def held(self, database_name: str) -> Permission:
         """The highest permission of the caller for a database; "": for the server."""
         if database_name and self.server < OPERATOR:
-            return self.databases.get(database_name.lower(), Permission.NONE)
+            return self.databases.get(_holder_name(database_name), Permission.NONE)
         return self.server
 
     def holds(self, permission: Permission, database_name: str) -> bool:
@@ -64,6 +66,11 @@ class Caller:
         if self.server >= OPERATOR:
             return True
         return owner == self.id if owner else self.holds(Permission.DATABASE_ADMIN, database_name)
+
+
+def _holder_name(name: str) -> str:
+    """Return the name under which a permission is held. A shard has its database's; a namespace may contain `$`."""
+    return name.lower() if name.startswith(KEYS) else plain_name(name).lower()
 
 
 OPERATOR = Permission.OPERATOR  # looked up with every request

@@ -64,7 +64,7 @@ def preparing(route: Route, make_body: Callable[[Request], Awaitable[bytes]]) ->
         await read_values(request, claim_of(request))
         return await settle(route.call(request))
 
-    return replace(route, handler=handler, body=Body.STREAM)
+    return replace(route, handler=handler, body=Body.STREAM, sharding=None)
 
 
 async def joined(buffers: list[BufferedBody], request: Request) -> bytes:

@@ -20,13 +20,13 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Callable, Collection, Coroutine
+from collections.abc import Callable, Collection, Coroutine, Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 from functools import partial
 from hashlib import sha256
 from types import CoroutineType
-from typing import Any, NoReturn, Protocol, TypeVar
+from typing import Any, ClassVar, NoReturn, Protocol, TypeVar
 from unicodedata import normalize
 from urllib.parse import quote, unquote_to_bytes
 
@@ -35,6 +35,7 @@ from pynori_core.base import let_go
 from pynori_core.encoding import strict_json
 from pynori_core.http import RequestBase
 
+from pynori.cluster.model.sharding import ShardMap, plain_name
 from pynori.documents.database import Database
 from pynori.documents.wire import LITERAL_IDS_FIELD
 from pynori.errors import (
@@ -115,6 +116,16 @@ class Body(Enum):
     STREAM = "stream"  # read by the handler while it arrives
 
 
+class Sharding(Protocol):
+    """How a route serves a sharded database."""
+
+    @property
+    def text(self) -> str: ...
+
+    def orchestrate(self, request: Request) -> Reply | None:
+        """Serve a request for a sharded database, or for one of its shards. None: the ordinary handler does."""
+
+
 @dataclass(frozen=True, slots=True)
 class Route:
     """One row of the table of routes."""
@@ -130,6 +141,7 @@ class Route:
     is_audited: bool = False  # its requests go into the audit log; true by itself for what an administrator changes
     reads_values: bool = False  # its handler asks for `Request.json`, so a thread reads a long body beforehand
     loads: bool = True  # an idle database is loaded first; else only when the handler asks for it
+    sharding: Sharding | None = None  # how a route of a database serves a sharded one; see `http/sharded/table.py`
 
     def __post_init__(self) -> None:
         if self.permission >= Permission.DATABASE_ADMIN and self.method != "GET":
@@ -149,6 +161,8 @@ class Route:
                 return line.follow(partial(self.call, request, is_admitted=True))
         if IDEMPOTENCY_KEY in request.fields and self._runs_once(request):
             return self._call_once(request)
+        if request.listener.sharded and (reply := self._orchestrate(request)) is not None:
+            return reply
         unloaded = request.listener.unloaded
         if unloaded and self.loads and request.database_name.lower() in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
@@ -164,6 +178,11 @@ class Route:
             is_missing = reply.status == 404 and self._is_about_state
             return self._call_again(request, reply, request.followed()) if is_missing else reply
         return self._watch(request, reply) if isinstance(reply, CoroutineType) else reply
+
+    def _orchestrate(self, request: Request) -> Reply | None:
+        if self.sharding is None or request.is_routed or request.database_name.lower() not in request.listener.sharded:
+            return None
+        return self.sharding.orchestrate(request)
 
     def _runs_once(self, request: Request) -> bool:
         """Whether the idempotency key of a request applies to this call."""
@@ -215,7 +234,7 @@ class Route:
 
     async def _call_loaded(self, request: Request, database_name: str) -> Answer:
         await request.server.databases.loading.load(database_name)
-        return await settle(self.handler(request))
+        return await settle(self._orchestrate(request) or self.handler(request))
 
     async def _call_again(self, request: Request, refusal: PynoriError | Response, followed: Followed) -> Answer:
         """Run the handler again if this node was behind the cluster when it refused; else the refusal holds.
@@ -265,6 +284,7 @@ class RequestListener(Protocol):
     server: Server
     routes: tuple[Route, ...]
     unloaded: Collection[str]  # the lower-case names of the databases that a request has to load first
+    sharded: Mapping[str, ShardMap]  # by the lower-case names of sharded databases, and of their shards
     audit: AuditLog | None
     bodies: Budget
     answers: Budget
@@ -283,6 +303,7 @@ class Request(RequestBase):
     """A request with its whole body, or with a stream of it where the route asks for one."""
 
     __slots__ = ()
+    is_routed: ClassVar[bool] = False  # an orchestrator has given it to one shard
 
     listener: RequestListener
     caller: Caller
@@ -330,7 +351,7 @@ class Request(RequestBase):
         given = self.text(REQUEST_ID)
         if not given or not self.caller.id:
             return given
-        return sha256(f"{self.caller.id}/{self.database_name.lower()}/{given}".encode()).hexdigest()[:32]
+        return sha256(f"{self.caller.id}/{plain_name(self.database_name).lower()}/{given}".encode()).hexdigest()[:32]
 
     def begin_audit(self) -> AuditLine | None:
         """Give the request a line, if the server keeps an audit log."""

@@ -6,7 +6,7 @@ import asyncio
 import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, fields, replace
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -28,6 +28,7 @@ from pynori.errors import (
     OperationFailed,
     PreconditionFailed,
     PynoriError,
+    ShardUnavailable,
     TimeoutExpired,
     Unavailable,
     with_our_errors,
@@ -41,12 +42,13 @@ from pynori.http.batch.prefixes import NamedIds, prefix_deletion
 from pynori.http.core.body import BodyBroken, BufferedBody
 from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
-from pynori.http.core.request import Request
+from pynori.http.core.request import Request, RequestListener
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
 from pynori.http.handlers import cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
+from pynori.orchestrator.shards import together
 from pynori.runtime.durations import timespan_ms
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
@@ -55,6 +57,7 @@ from pynori.text.filters import lower
 WAIT_FOR_INDEXES = "waitforindexestimeout"
 WAIT_FOR_REPLICAS = "waitforreplicastimeout"
 MAJORITY = "majority"
+WAIT_CALL = "wait for save"
 BYTES_LITERAL = re.compile(r"b(['\"])(.*)\1")
 
 
@@ -319,10 +322,33 @@ class Waits:
     async def run(self, results: Sequence[Any]) -> None:
         """Wait for what was stored with these results. Raises: TimeoutExpired."""
         try:
-            await self._run(results, self.opened.database.last_etag)
-        except Unavailable as error:
+            await self._run_on_shards(results)
+        except (Unavailable, ShardUnavailable) as error:
             # After these errors clients send the save once more, to another node.
             raise TimeoutExpired(f"the save is stored, but the wait after it failed: {error}") from error
+
+    async def _run_on_shards(self, results: Sequence[Any]) -> None:
+        """Wait here and, in a sharded database, on the other shards that hold some of the documents."""
+        instance = self.opened.shard.instance
+        if instance is None or (self.replicas_ms is None and self.indexes_ms is None):
+            await self._run(results, self.opened.database.last_etag)
+            return
+        shards = instance.shards
+        ids = {result.id for result in results}
+        options = [getattr(self, field.name) for field in fields(self)[2:]]
+
+        async def wait() -> None:
+            shard_map = shards.map
+            # A result without an id is that of a deletion by prefix, and a script may have written anywhere.
+            is_anywhere = "" in ids or any(isinstance(result, PatchResult) and result.writes for result in results)
+            concerned = {
+                shard.number: shard for shard in (shard_map.shards if is_anywhere else map(shard_map.shard_of, ids))
+            }
+            own = concerned.pop(instance.shard.number, None)
+            waits = [] if own is None else [self._run(results, self.opened.database.last_etag)]
+            await together([*waits, *(shards.call(shard, WAIT_CALL, *options) for shard in concerned.values())])
+
+        await shards.retrying(wait)
 
     async def _run(self, results: Sequence[Any], etag: int) -> None:
         if self.replicas_ms is not None:
@@ -338,6 +364,10 @@ class Waits:
         )
         await self.for_indexes(etag, None if "" in known else known)
 
+    async def for_all_writes(self) -> None:
+        """Wait for all that this instance has stored so far, whatever its collections."""
+        await self._run([None], self.opened.database.last_etag)
+
     async def for_indexes(self, etag: int, collections: set[str] | None) -> None:
         """Wait for indexes alone. collections: that were written; None: any. Raises: TimeoutExpired."""
         if self.indexes_ms is not None:
@@ -347,6 +377,15 @@ class Waits:
             except TimeoutExpired:
                 if self.needs_indexes:
                     raise
+
+
+def register_calls(listener: RequestListener) -> None:
+    """Let the shard that has taken a batch wait for the replicas and indexes of the others."""
+
+    async def wait(opened: OpenDatabase, *options: Any) -> None:
+        await Waits(opened, listener.stored_waits, *options).for_all_writes()
+
+    listener.server.sharding.calls.register(WAIT_CALL, wait)
 
 
 def index_name(text: str) -> str:

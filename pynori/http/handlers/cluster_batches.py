@@ -3,22 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import astuple
 from functools import partial
 from itertools import chain, starmap
 from typing import Any
 
+from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import CommandResult
 from pynori.documents.view import key
+from pynori.errors import PynoriError, TimeoutExpired
 from pynori.http.batch.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
 from pynori.http.batch.proposal import Proposal
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.http.handlers.identities import resolve_all_repeatably
 from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
+from pynori.orchestrator.shards import Shards, together
 from pynori.runtime.scheduling import gil
+from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.cluster_transactions import Seen
+from pynori.server.server import Server
 
 DOCUMENT_COMMANDS = (Put, Delete)
+RESULTS_CALL = "transaction results"
 
 
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
@@ -43,13 +50,52 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
         request.database_name, proposal.values, documents, not request.flag("disableatomicdocumentwrites"),
         request.raft_request_id(),
     )  # fmt: skip
-    if documents:
+    if documents and found.shard.instance is not None:
+        index = await agreement
+        applied = await results_on_shards(found.shard.instance.shards, index, documents)
+    elif documents:
         index, applied = await found.transactions.run(agreement)
         if not applied:  # it is asked for again, and was applied before
             applied = await gil.run(is_long, partial(found.transactions.seen, documents))
     else:
         index, applied = await agreement, []
     return await gil.run(is_long, partial(answer, commands, index, applied))
+
+
+async def results_on_shards(shards: Shards, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
+    """Return the results of an agreed transaction, once each shard has applied its documents. Raises TimeoutExpired."""
+    results: dict[int, CommandResult | Seen] = {}
+
+    async def ask(shard: Shard, positions: list[int]) -> None:
+        asked = [(documents[position]["id"], documents[position]["document"] is None) for position in positions]
+        for position, result in zip(positions, await shards.call(shard, RESULTS_CALL, index, asked), strict=True):
+            results[position] = CommandResult(result) if isinstance(result, bytes) else Seen(*result)
+
+    async def ask_all() -> None:
+        shard_map = shards.map
+        parts: dict[int, list[int]] = {}
+        for position, document in enumerate(documents):
+            if position not in results:
+                parts.setdefault(shard_map.shard_of(document["id"]).number, []).append(position)
+        await together(ask(shard_map.numbered(number), positions) for number, positions in parts.items())
+
+    try:
+        await shards.retrying(ask_all)
+    except PynoriError as error:
+        raise TimeoutExpired(f"the transaction is committed, but a shard has not applied it yet: {error}") from error
+    return [results[position] for position in range(len(documents))]
+
+
+def register_calls(server: Server) -> None:
+    """Let the node that has proposed a transaction ask a shard for its results."""
+
+    async def results_of(opened: OpenDatabase, index: int, asked: list[tuple[str, bool]]) -> list[Any]:
+        results = await opened.transactions.results_at(index)
+        if len(results) != len(asked):  # the request is repeated, or another shard has held these buckets
+            results = opened.transactions.seen([{"id": id, "document": None if gone else ""} for id, gone in asked])
+        return [astuple(result) if isinstance(result, Seen) else result.record_bytes for result in results]
+
+    server.sharding.calls.register(RESULTS_CALL, results_of)
 
 
 def survey(commands: Sequence[AnyCommand]) -> tuple[bool, dict[int, str], set[bytes]]:

@@ -9,10 +9,10 @@ from typing import Any
 import msgspec
 
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, ExchangeOutcome, StoredValue, read_cells
-from pynori.cluster.model.records import group_id
+from pynori.cluster.model.records import values_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.errors import CompareExchangeKeyTooBig, DocumentConflict, InvalidArgument
+from pynori.errors import CompareExchangeKeyTooBig, DocumentConflict, InvalidArgument, WrongShard
 from pynori.http.core.request import Request
 from pynori.http.core.response import Reply, Response, StreamResponse, encode_json, json_response
 from pynori.http.core.stream import at_once
@@ -113,7 +113,7 @@ def finder(state: ClusterState, database_name: str) -> Callable[[str], dict[str,
 
 def versioner(state: ClusterState, record: Mapping[str, Any]) -> Callable[[], int]:
     """Return a function whose result changes whenever the values of a database do."""
-    group = group_id(record)
+    group = values_id(record)
     return lambda: state.compare_exchange.unchanged_since(group, state.raft_index)
 
 
@@ -123,7 +123,7 @@ def shown_value(database: Database, key: str, value: msgspec.Raw) -> msgspec.Raw
         return value
     try:
         document = database.get(key.removeprefix(GUARD_PREFIX), metadata_only=True)
-    except (DocumentConflict, InvalidArgument):
+    except (DocumentConflict, InvalidArgument, WrongShard):
         return value
     expires = None if document is None else cut(fields_of(document.json), (METADATA, "@expires"))
     if expires is None:

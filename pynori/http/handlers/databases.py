@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from pynori import limits
@@ -10,6 +11,7 @@ from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import ROLES, instances, mentor
 from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, Record
+from pynori.cluster.model.sharding import plain_name
 from pynori.errors import (
     ConcurrencyError,
     Conflict,
@@ -17,6 +19,7 @@ from pynori.errors import (
     DatabaseNotRelevant,
     InvalidArgument,
     NamedDatabaseDoesNotExist,
+    OperationFailed,
     PynoriError,
 )
 from pynori.http.core.access import Permission
@@ -34,6 +37,8 @@ from pynori.server.databases.record_checks import (
 from pynori.server.parts.tenants.settings import stated_limits, with_limits_of
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
+from pynori.server.sharding.changes import asks_for_shards
+from pynori.server.sharding.status import shown_record
 
 # The server alone writes these, and clients send them back in another form.
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")
@@ -73,6 +78,13 @@ def update_record(stored: Record, given: Record, etag: int) -> None:
         settings = checked_settings(given["Settings"])
         refuse_missing_settings(settings, stored["Settings"])
         stored["Settings"] = settings
+
+
+def _update_as_shown(shown: Record, given: Record, etag: int, stored: Record) -> None:
+    """Apply `update_record` to a record of which clients read some fields in another form, that of `shown`."""
+    updated = {**stored, **shown}
+    update_record(updated, given, etag)
+    stored["Settings"] = updated["Settings"]
 
 
 def _differs(old: Any, new: Any) -> bool:
@@ -121,9 +133,11 @@ async def create(request: Request) -> Response:
     if isinstance(record.get("Topology"), dict):
         record["Topology"] = request.with_tags(record["Topology"], *_LISTS_OF_NODES)
     records, etag = request.server.state.records, (request.etag(b"etag") or "")[:20]
-    if etag.isdecimal() and int(etag) and (found := records.get(name)):
+    if etag.isdecimal() and int(etag) and (found := record_for_clients(request, name)):
         disabled = typed(record, Disabled=SWITCH).get("Disabled")
-        index = await records.update(name, lambda stored: update_record(stored, record, int(etag)))
+        shown = {field: found[field] for field in ("Topology", "Sharding")} if found["Sharding"] else {}
+        change = partial(_update_as_shown, shown, record, int(etag))
+        index = await records.update(request.server.state.sharded.record_name(name), change)
         if disabled is not None and disabled != bool(found["Disabled"]):
             request.note(disabled=disabled)
             index = await request.server.databases.set_disabled(name, disabled)
@@ -131,7 +145,10 @@ async def create(request: Request) -> Response:
         return json_response(updated, status=201)
     node_count = len(topology.nodes(request.server.state.topology))
     copies = min(request.number("replicationfactor", 1, 0, 1_000), node_count)  # more than there are nodes: on each one
-    created = await request.server.databases.create(record, copies)
+    if asks_for_shards(record):
+        created = await request.server.sharding.changes.create(record, copies)
+    else:
+        created = await request.server.databases.create(record, copies)
     return json_response(
         {
             "RaftCommandIndex": created.raft_index,
@@ -196,13 +213,22 @@ def name_list(body: dict[str, Any]) -> list[str]:
 
 def record(request: Request) -> Response:
     """Return the record of a database."""
-    found = request.server.state.records.get(request.named_database())
+    found = record_for_clients(request, request.named_database())
     return Response(404) if found is None else json_response(with_deployments(found))
+
+
+def record_for_clients(request: Request, name: str) -> Record | None:
+    """Return the record of a database. That of a sharded one is made from the records of its shards."""
+    state = request.server.state
+    found = state.records.get(state.sharded.record_name(name))
+    shard_map = state.sharded.get(name)
+    return found if found is None or shard_map is None else shown_record(shard_map, found)
 
 
 def record_of_path(request: Request) -> Response:
     """Return the record of the database."""
-    found = with_deployments(record_of(request))
+    name = plain_name(request.database_name) if request.is_routed else request.database_name
+    found = with_deployments(record_for_clients(request, name) or record_of(request))
     return json_response(shown_to(request, found) | {name: found[name] for name in DEFINITIONS if name in found})
 
 
@@ -354,6 +380,7 @@ async def set_lock(request: Request) -> Response:
         raise InvalidArgument(f"'Mode' must be one of {', '.join(LOCK_MODES)}, got '{str(mode)[:40]}'")
     names = name_list(body)
     request.note(databases=names, mode=mode)
+    names = [request.server.state.sharded.record_name(name) for name in names]
     for name in names:
         named_record(request, name)
     for name in names:
@@ -364,6 +391,10 @@ async def set_lock(request: Request) -> Response:
 def named_record(request: Request, name: str) -> dict[str, Any]:
     """The record of a database that a request to the server names. Raises: NamedDatabaseDoesNotExist."""
     found = request.server.state.records.get(name)
+    if found is None and (shard_map := request.server.state.sharded.get(name)) is not None:
+        raise OperationFailed(
+            f"database '{name}' is sharded. Name one of its shards, such as '{shard_map.record_name}'."
+        )
     if found is None:
         raise NamedDatabaseDoesNotExist(name)
     return found

@@ -73,7 +73,7 @@ def with_conditions(route: Route) -> Route:
 async def _change_if(request: Request, handler: Handler, kind_name: str, name: str) -> Answer:
     database, state = request.database_name, request.server.state
     if kind_name == "conflict-solver":  # its route has the database in the query string
-        database = request.named_database()
+        database = state.sharded.record_name(request.named_database())
     elif kind_name == "task" and subscriptions.is_meant(request):
         kind_name = "subscription"
     kind = (DATABASE_KINDS if database else SERVER_KINDS)[kind_name]

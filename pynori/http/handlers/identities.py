@@ -10,13 +10,13 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Container, Iterator, Mapping, Sequence
-from functools import partial
 from hashlib import sha256
+from itertools import compress
 from typing import TypeVar
 
 from pynori import limits
 from pynori.documents.database import Database
-from pynori.documents.numbers import exists, free_from
+from pynori.documents.numbers import existing, free_from, search
 from pynori.documents.view import key
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
@@ -41,12 +41,24 @@ async def take_free(request: Request, database: Database, name: str, request_id:
     prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
     value = await identities.take(request.database_name, name, request=request_id)
     for _ in range(limits.IDENTITY_TRIES_MAX):
-        free = free_from(database, prefix, "", value)
+        free = await _free_from(database, prefix, value)
         if free == value:
             return value
         await identities.seed(request.database_name, name, free - 1)
         value = await identities.take(request.database_name, name)
     raise too_fast(name)
+
+
+async def _free_from(database: Database, prefix: str, first: int) -> int:
+    return await search(database, lambda documents: free_from(documents, prefix, "", first))
+
+
+async def _are_free(database: Database, prefix: str, numbers: range, beside: Container[bytes]) -> list[bool]:
+    """Return for each number whether its id has no document, and is not about to get one."""
+    ids = await _sized(len(numbers), lambda: [f"{prefix}{number}" for number in numbers])
+    stored = await existing(database, ids)
+    pairs = zip(ids, stored, strict=True)
+    return await _sized(len(ids), lambda: [not is_stored and key(id) not in beside for id, is_stored in pairs])
 
 
 async def resolve_identity(request: Request, database: Database, id: str, beside: Container[bytes] = ()) -> str:
@@ -92,12 +104,10 @@ async def _take_many(
     prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
     found: list[int] = []
 
-    def keep_free(numbers: range) -> None:
-        found.extend(one for one in numbers if key(id := f"{prefix}{one}") not in beside and not exists(database, id))
-
     while wanted := min(count - len(found), limits.IDENTITY_COUNT_MAX):
         first = await identities.take(request.database_name, name, wanted)
-        await _sized(wanted, partial(keep_free, range(first, first + wanted)))
+        numbers = range(first, first + wanted)
+        found += compress(numbers, await _are_free(database, prefix, numbers, beside))
         if len(found) < count:  # a long row of documents is passed over at once
             found.append(await _take_one(request, database, name, beside))
     return found
@@ -123,7 +133,7 @@ async def _take_one_repeatably(
         value = await identities.take(request.database_name, name, request=f"{stem}/{attempt}")
         if identities.was_done(f"{stem}/{attempt + 1}"):
             continue
-        free = free_from(database, prefix, "", value)
+        free = await _free_from(database, prefix, value)
         while key(f"{prefix}{free}") in beside:
             free += 1
         if free == value or identities.was_done(whole):
@@ -168,9 +178,9 @@ async def _take_repeatably(
         return numbers
     first = await identities.take(request.database_name, name, len(rest), f"{stem}/{places[0]}+{len(rest)}")
     for step in gil.in_steps(enumerate(rest, first)):
-        for number, place in step:
-            is_taken = key(id := f"{prefix}{number}") in beside or exists(database, id)
-            is_replaced = identities.was_done(f"{stem}/{place}/0") or (is_taken and not identities.was_done(whole))
+        are_free = await _are_free(database, prefix, range(step[0][0], step[-1][0] + 1), beside)
+        for (number, place), is_free in zip(step, are_free, strict=True):
+            is_replaced = identities.was_done(f"{stem}/{place}/0") or not (is_free or identities.was_done(whole))
             numbers.append(await take_one(place) if is_replaced else number)
         await asyncio.sleep(0)
     return numbers
@@ -193,7 +203,7 @@ async def write_identified(
         try:
             return await write(ids)
         except ConcurrencyError:
-            taken = await _sized(len(ids), lambda: [place for place, id in enumerate(ids) if exists(database, id)])
+            taken = list(compress(range(len(ids)), await existing(database, ids)))
             if not taken:
                 raise
         others = await resolve_identities(request, database, [names[place] for place in taken], beside)

@@ -118,8 +118,11 @@ async def put_solver(request: Request) -> Response:
     name = request.named_database()
     request.require(Permission.DATABASE_ADMIN, database_name=name)
     checked = await asyncio.to_thread(checked_solver, request.json_object(), request.server.scripts)
-    config = {**named_record(request, name)["ConflictSolverConfig"], **checked}
-    index = await request.server.state.records.update(name, lambda record: record.update(ConflictSolverConfig=config))
+    record_name = request.server.state.sharded.record_name(name)
+    config = {**named_record(request, record_name)["ConflictSolverConfig"], **checked}
+    index = await request.server.state.records.update(
+        record_name, lambda record: record.update(ConflictSolverConfig=config)
+    )
     return json_response({"RaftCommandIndex": index, "Key": name, "ConflictSolverConfig": config})
 
 

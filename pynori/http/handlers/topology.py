@@ -51,6 +51,8 @@ def database(request: Request) -> Response:
     name = request.named_database()
     request.require(Permission.READ, database_name=name)
     state = request.server.state
+    if (shard_map := state.sharded.get(name)) is not None:
+        return json_response(state.shapes.sharded_topology(shard_map, request.node_urls()))
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
     return json_response(state.shapes.database_topology(name, request.base_url(), request.node_urls()))

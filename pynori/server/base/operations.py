@@ -17,6 +17,7 @@ from pynori.errors import InvalidArgument, OperationCanceled, OperationFailed, O
 from pynori.parts.part import Part
 from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.locking import OwningThread
+from pynori.runtime.rand import Rand
 
 # The .NET client makes an object of the class that `$type` names. These are the classes of progress and of result, by
 # the kind of operation; an operation of another kind names them itself.
@@ -35,6 +36,8 @@ CLIENT_CLASSES = {
     "DatabaseRestore": ("ServerWide.Operations.RestoreProgress", "ServerWide.Operations.RestoreResult"),
     "DatabaseCompact": ("", "ServerWide.Operations.CompactionResult"),
 }
+
+RANDOM_IDS_START = 2**50  # above all ids that follow the time, and exact in JavaScript
 
 OnChange = Callable[["Operation"], None]
 
@@ -161,9 +164,15 @@ class Operations(Part):
         self._clock = clock
         self._owner = OwningThread("the list of operations")
         self._last_id = int(clock.now().timestamp() * 1_000) if has_history else 0
+        self._is_random = False
         self._running: dict[int, Operation] = {}
         # Ended ones, oldest first, with the moment of their end in milliseconds.
         self._ended: OrderedDict[int, tuple[float, Operation]] = OrderedDict()
+
+    def start_at_random(self, rand: Rand) -> None:
+        """Give ids that no other list is likely to give. A client may use the id of one shard on another."""
+        self._last_id = RANDOM_IDS_START + int.from_bytes(rand.random_bytes(6), "little")
+        self._is_random = True
 
     def next_id(self) -> int:
         """An id that no other operation here has."""
@@ -180,7 +189,7 @@ class Operations(Part):
             raise InvalidArgument(f"operation {id} already exists")
         if len(self._running) >= limits.OPERATIONS_RUNNING_MAX:
             raise Overloaded(f"OPERATIONS_RUNNING_MAX: {limits.OPERATIONS_RUNNING_MAX} operations are running")
-        if id <= limits.OPERATION_ID_FOLLOWED_MAX:
+        if id <= limits.OPERATION_ID_FOLLOWED_MAX and not self._is_random:
             self._last_id = max(self._last_id, id)
         operation = self._running[id] = Operation(id, kind, description, self._clock, self._on_change)
         operation.owner = owner

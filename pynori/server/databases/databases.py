@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 from pynori_core.base import EngineError
 
 from pynori import limits
-from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model import database_topology, sharding, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record, check_name, instances
@@ -135,13 +135,8 @@ class Databases(OpenDatabases):
 
     async def create(self, record: dict[str, Any], replication_factor: int) -> CreatedDatabase:
         """Make a database from what a client gave as its record. Raises: AlreadyExists, InvalidName."""
-        name = check_name(record.get("DatabaseName"))
-        record = {**checked_record(record), **checked_tasks(record)}
-        check_versions(self._state, record)
-        await require_schema_support(self._state, record.get("SchemaValidation"))
-        if self.is_closing:
-            raise Unavailable("the server is stopping")
-        self._refuse_restoring(name)
+        record = await self.checked(record)
+        name = record["DatabaseName"]
         if not self._state.records.has(name):
             if is_encrypted := bool(record.get("Encrypted")):
                 record = await self.keys.placed(record, replication_factor)
@@ -150,8 +145,19 @@ class Databases(OpenDatabases):
             raft_index, complete = await self._state.records.create(record, replication_factor)
             await self._create_here(complete)
         if not complete["Disabled"]:
-            await self._made_elsewhere(name)
+            await self.made_elsewhere(name)
         return CreatedDatabase(raft_index, complete["DatabaseName"], complete["Topology"])
+
+    async def checked(self, given: dict[str, Any]) -> dict[str, Any]:
+        """Return a client's record of a new database as it is to be stored. Raises why it cannot be created."""
+        name = check_name(given.get("DatabaseName"))
+        record = {**checked_record(given), **checked_tasks(given)}
+        check_versions(self._state, record)
+        await require_schema_support(self._state, record.get("SchemaValidation"))
+        if self.is_closing:
+            raise Unavailable("the server is stopping")
+        self._refuse_restoring(name)
+        return record
 
     async def _create_here(self, record: Record) -> None:
         """Make the files of a new database, or take over those that a soft deletion has kept, and serve it."""
@@ -194,9 +200,9 @@ class Databases(OpenDatabases):
         wanted = []
         spared = False
         for name in names:
-            record = self._state.records.get(name)
+            record = self._record_to_delete(name, nodes)
             if record is None and await self.catch_up(name):
-                record = self._state.records.get(name)
+                record = self._record_to_delete(name, nodes)
             if record is None:
                 continue
             if record["LockMode"] == "PreventDeletesIgnore":
@@ -207,7 +213,7 @@ class Databases(OpenDatabases):
                     f"Database '{name}' cannot be deleted because of the set lock mode ('PreventDeletesError'). "
                     "Please consider changing the lock mode before deleting the database."
                 )
-            wanted.append(record["DatabaseName"])
+            wanted.append(record["DatabaseName"] if nodes else sharding.plain_name(record["DatabaseName"]))
         raft_index = -1 if spared else self._state.raft_index
         for name in wanted:
             if nodes is None:
@@ -217,6 +223,31 @@ class Databases(OpenDatabases):
                 for loss in await self.remove_instances(name, nodes, Terms(keeps_files=not hard, force=force)):
                     on_loss(loss)
             raft_index = self._state.raft_index
+        return raft_index
+
+    def _record_to_delete(self, name: str, nodes: list[str] | None) -> Record | None:
+        """Return a record of what a deletion names. Raises OperationFailed if a shard would be lost."""
+        if (shard_map := self._state.sharded.get(name)) is not None:
+            if nodes is not None:
+                raise OperationFailed(
+                    f"database '{name}' is sharded. To remove an instance, name a shard like '{shard_map.record_name}'."
+                )
+            return self._state.records.get(shard_map.record_name)
+        record = self._state.records.get(name)
+        if record is not None and sharding.is_shard(record) and (nodes is None or set(instances(record)) <= set(nodes)):
+            raise OperationFailed(
+                f"'{name}' is a shard, and its documents would be lost. Merge it, or delete its database."
+            )
+        return record
+
+    async def _delete_sharded(self, name: str, hard: bool) -> int:
+        """Delete all groups of a sharded database, and wait until this node has followed."""
+        raft_index, names = await self._state.sharded.propose("delete", name=name, hard=hard, spared=[])
+        for group_name in names:
+            await self._instances.follow(group_name.lower())
+            if not hard:
+                await self.files.remove_indexes(group_name)
+        await self._state.records.purge()
         return raft_index
 
     async def _delete_with(self, name: str, nodes: list[str], hard: bool, keeps_database: bool) -> bool:
@@ -230,7 +261,7 @@ class Databases(OpenDatabases):
                 return True
             if not set(records.instances(name)) <= set(nodes):
                 return False
-            if keeps_database:
+            if keeps_database or sharding.is_shard(records.shared(name)):
                 raise OperationFailed(f"node {', '.join(records.instances(name))} has the only copy of {name}")
             with contextlib.suppress(RaftConcurrency):
                 await self._delete(name, hard, records.shared(name)["Topology"]["Stamp"]["Index"])
@@ -252,6 +283,8 @@ class Databases(OpenDatabases):
 
     async def _delete(self, name: str, hard: bool, expected_index: int | None = None) -> int:
         """Delete one database, with the files of this node. `Instances` takes this node off the note."""
+        if self._state.sharded.get(name) is not None:
+            return await self._delete_sharded(name, hard)
         if self._state.records.restoring_on(name):
             hard = True  # no later database may take over half of the files
         if restore := self._restores.get(name.lower()):
@@ -304,17 +337,19 @@ class Databases(OpenDatabases):
         if state.records.is_encrypted(name):
             planned = database_topology.instances(added(state.records.shared(name)["Topology"]))
             node = next(tag for tag in planned if tag not in before)
-            survey = await self.keys.survey(name)
-            await self.keys.supply(name, [node, *(tag for tag in before if tag in survey)], survey)
+            survey = await self.keys.survey(sharding.plain_name(name))
+            await self.keys.supply(sharding.plain_name(name), [node, *(tag for tag in before if tag in survey)], survey)
         await state.records.change_topology(name, added)
         chosen = next((tag for tag in state.records.instances(name) if tag not in before), node or "")
-        await self._made_elsewhere(name)
+        await self.made_elsewhere(name)
         return chosen
 
     async def set_disabled(self, name: str, disabled: bool) -> int:
         """Close a database and keep it closed, or open it again; returns the raft index."""
         if not self._state.records.has(name):
             await self.catch_up(name)
+        if (shard_map := self._state.sharded.maps.get(name.lower())) is not None:
+            return await self._set_shards_disabled(name, shard_map, disabled)
         self._refuse_restoring(name)
         async with self.turn(name):
             raft_index = await self._state.records.update(name, lambda record: record.update(Disabled=disabled))
@@ -323,6 +358,16 @@ class Databases(OpenDatabases):
                 await self.close(name)
             elif self._state.records.is_here(name) and self.look_up(name.lower())[0] is None:
                 await self._instances.open(name)
+        return raft_index
+
+    async def _set_shards_disabled(self, name: str, shard_map: sharding.ShardMap, disabled: bool) -> int:
+        if sharding.SEPARATOR in name:
+            raise OperationFailed(f"'{name}' is a shard. Only its whole database can be disabled or enabled.")
+        records = self._state.records
+        raft_index = await records.update(shard_map.record_name, lambda record: record.update(Disabled=disabled))
+        for group in shard_map.groups:
+            self.forget_failure(group.name)
+            await self._instances.follow(group.name.lower())
         return raft_index
 
     async def reopen(self, name: str) -> None:
@@ -398,11 +443,11 @@ class Databases(OpenDatabases):
                 return
             await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
 
-    async def _made_elsewhere(self, name: str) -> None:
+    async def made_elsewhere(self, *names: str) -> None:
         """Wait until the other nodes have made the files of their instances: those that can be reached, for a while."""
 
         def unmade() -> list[str]:
-            return self._state.files.unmade_on(name) if self._state.records.has(name) else []
+            return [tag for name in filter(self._state.records.has, names) for tag in self._state.files.unmade_on(name)]
 
         await self._until_others_have(unmade, limits.DATABASE_MADE_WAIT_MS / 1_000)
 

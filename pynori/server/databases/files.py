@@ -14,7 +14,7 @@ from pathlib import Path
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentStore
 
-from pynori.cluster.model import change_vectors
+from pynori.cluster.model import change_vectors, sharding
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.folder_marks import Origin, read_mark
 from pynori.documents.database import Database, DatabaseOptions
@@ -106,28 +106,39 @@ class DatabaseFiles:
 
     def _options_now(self, name: str) -> DatabaseOptions:
         """The options with the node's present tag, which changes when the node joins a cluster."""
-        return replace(self._options, node_tag=self._state.node_tag, key=self._key(name))
+        return replace(self._options, node_tag=self._state.node_tag, key=self._key(name), buckets=self._buckets(name))
+
+    def _buckets(self, name: str) -> bytes | None:
+        if sharding.SEPARATOR not in name or not self._state.records.has(name):
+            return None
+        return sharding.bitmap(sharding.Shard.of(self._state.records.shared(name)).buckets)
 
     def _key(self, name: str) -> Key | None:
         """The record says whether there must be one; the files do so only when it is gone. Raises: WrongKey."""
         records = self._state.records
         if not (records.is_encrypted(name) if records.has(name) else any(map(is_encrypted, self.folders_named(name)))):
             return None
-        if self.ring is None or (key := self.ring.get(name)) is None:
-            raise no_key(name, self._state.node_tag)
+        if self.ring is None or (key := self.ring.get(sharding.plain_name(name))) is None:
+            raise no_key(sharding.plain_name(name), self._state.node_tag)
         return key
 
     def folders_named(self, name: str) -> list[Path]:
-        """The folders that share the key of a name: a deletion may have kept one that differs in case."""
+        """The folders that share the key of a name: those of its shards, and kept ones that differ in case."""
         if self._directory is None:
             return []
-        return [each for each in self._directory.iterdir() if each.name.lower() == name.lower()]
+        return [
+            each
+            for each in self._directory.iterdir()
+            if sharding.plain_name(each.name).lower() == sharding.plain_name(name).lower()
+        ]
 
     async def forget_key(self, name: str) -> None:
         """Remove the key of a deleted database, unless files or a new instance of that name need it."""
         records = self._state.records
-        if self.ring is not None and not (records.has(name) and records.is_here(name)) and not self.folders_named(name):
-            await asyncio.to_thread(self.ring.put, name, None)
+        database = sharding.plain_name(name)
+        is_needed = self._state.sharded.get(database) is not None or (records.has(name) and records.is_here(name))
+        if self.ring is not None and not is_needed and not self.folders_named(name):
+            await asyncio.to_thread(self.ring.put, database, None)
 
     async def has_more(self, name: str, covered: str) -> bool:
         """Whether a closed database has changes beyond a change vector. Files that cannot be read may have some."""

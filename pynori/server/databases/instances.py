@@ -17,6 +17,7 @@ import contextlib
 
 from pynori import limits
 from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import RequestTimeout, Unavailable
@@ -67,11 +68,12 @@ class Instances:
 
     def _apply_transactions(self, place: str) -> None:
         """Have a database apply a new cluster-wide transaction. On a single node the request does that."""
-        if self._state.driver.is_alone:
+        if self._state.driver.is_alone and not self._state.sharded.maps:
             return
         for each in self._databases.open_databases():
             # Also the only instance: the request may have come to one that has just been removed.
-            if place.startswith(each.group_id + "/") and self._state.records.has(each.name):
+            is_left_to_request = self._state.driver.is_alone and each.shard.instance is None
+            if place.startswith(each.group_id + "/") and self._state.records.has(each.name) and not is_left_to_request:
                 each.transactions.catch_up_soon()
 
     def is_wanted(self, name: str) -> bool:
@@ -89,7 +91,7 @@ class Instances:
         record = self._state.records.shared(name)
         if len(self._state.records.instances(name)) > 1 or record["Topology"]["ReplicationFactor"] > 1:
             return True
-        if has_periodic_work(record):
+        if has_periodic_work(record) or is_shard(record):
             return True
         kinds = (kind for kind in TASK_TYPES if kind.stays_loaded)
         return any(not task.get("Disabled") for kind in kinds for task in record.get(kind.list_name) or ())

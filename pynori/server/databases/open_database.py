@@ -33,6 +33,7 @@ from pynori.server.parts.cluster_transactions import ClusterTransactions
 from pynori.server.parts.indexes import DatabaseIndexes
 from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
+from pynori.server.parts.shard import DatabaseShard, ShardHost
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.tasks.backups.part import DatabaseBackups
 from pynori.server.tasks.etl.part import DatabaseEtl
@@ -62,6 +63,7 @@ class OpenDatabase:
     def __init__(
         self, database: Database, record: Record, state: ClusterState, index_path: Path | None, threads: IndexThreads,
         clock: Clock, tenants: Tenants | None = None, etl_folders: Folders | None = None,
+        shard_host: ShardHost | None = None,
     ) -> None:  # fmt: skip
         self.database = database
         self.name: str = record["DatabaseName"]
@@ -80,6 +82,8 @@ class OpenDatabase:
         self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
         self.tasks, self.revisions = parts.tasks, parts.revisions
+        self.shard = parts.add(DatabaseShard(database, record, state, shard_host))
+        self.shard.on_look = self._seal_in_memory
         self.indexes = parts.add(DatabaseIndexes(database, record, state, index_path, threads, clock))
         self.limits = parts.add(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
         self.prepared_queries = PreparedQueries(database, self.indexes, clock)
@@ -93,6 +97,8 @@ class OpenDatabase:
         self.changes = parts.add(ChangeFeed(database, self.indexes, state))
         has_history = database.last_etag > 0 or not state.files.is_unmade(self.name)
         self.operations = parts.add(Operations(clock, self.changes.operation_changed, has_history))
+        if shard_host is not None and self.database.options.buckets is not None:
+            self.operations.start_at_random(shard_host.rand)
         self.backups = parts.add(DatabaseBackups(database, state))
         self.subscriptions = parts.add(Subscriptions(database, self.tasks, ClusterSubscriptions(state, self.name)))
         site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.accepted_etags)
@@ -101,6 +107,7 @@ class OpenDatabase:
     async def open(self) -> None:
         """Open the indexes. When that fails the database is closed."""
         try:
+            await self.shard.open()
             await self.indexes.open()
             await self.limits.look()  # before the first write
         except BaseException:
@@ -127,8 +134,7 @@ class OpenDatabase:
         self.is_retired = database_topology.is_retired(record["Topology"], self._state.node_tag)
         cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
-        if self.database.directory is None:
-            self._seal_in_memory()
+        self._seal_in_memory()
         client = record["Client"] if isinstance(record["Client"], dict) else None  # the first release stored any value
         self.database.id_separator = self._state.client_configuration.id_separator(client)
         self._unfollowed = []
@@ -144,9 +150,20 @@ class OpenDatabase:
         else:
             self.database.tombstones.release(UNFOLLOWED)
 
+    def follow_other_groups(self) -> None:
+        """Apply a change of another shard's record to the parts that depend on it."""
+        if (
+            self._state.records.has(self.name)
+            and group_id(record := self._state.records.shared(self.name)) == self.group_id
+        ):
+            self.shard.follow(record)
+            self.replication.follow(record)
+
     def _seal_in_memory(self) -> None:
         """Refuse the later writes of requests that are running, such as bulk inserts, while the instance is retired."""
-        if self.is_retired and self._last_write is None:
+        if self.database.directory is not None:
+            return
+        if self.is_retired and self._last_write is None and self.shard.is_settled:
             with contextlib.suppress(PynoriError):  # a database that has failed writes nothing
                 self._last_write = self.database.submit_accepted(self.database.batch())
                 self.database.refuse_writes(f"database '{self.name}' is being removed from node {self._state.node_tag}")
@@ -157,7 +174,9 @@ class OpenDatabase:
     @property
     def has_final_vector(self) -> bool:
         """Whether the instance is sealed, and has finished the writes that came before."""
-        return self.is_sealed and (self._last_write is None or self._last_write.done())
+        if self.database.directory is None and self.shard.instance is not None and self._last_write is None:
+            return False
+        return self.is_sealed and self.shard.is_settled and (self._last_write is None or self._last_write.done())
 
     def problems(self) -> list[Problem]:
         """What does not work in this database."""

@@ -35,6 +35,7 @@ from pynori.runtime.problems import Problem
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
 from pynori.server.databases.record_checks import why_failed
+from pynori.server.parts.shard import ShardHost
 from pynori.server.parts.tenants.part import Tenants
 from pynori.server.process import open_files
 
@@ -51,6 +52,7 @@ class OpenDatabases:
         self.on_admit: Callable[[OpenDatabase], None] = lambda opened: None  # the same, with its parts
         self.tenants = Tenants()
         self.etl_folders = Folders()
+        self.shard_host: ShardHost | None = None
         self._state = state
         self._clock = clock
         self._open: dict[str, OpenDatabase] = {}  # by lower-case name
@@ -157,7 +159,7 @@ class OpenDatabases:
                 raise DatabaseDoesNotExist(name)
             opened = OpenDatabase(
                 database, record, self._state, self.files.index_path(name), self._index_threads, self._clock,
-                tenants=self.tenants, etl_folders=self.etl_folders,
+                tenants=self.tenants, etl_folders=self.etl_folders, shard_host=self.shard_host,
             )  # fmt: skip
         except BaseException:
             await database.close()

@@ -103,8 +103,6 @@ def _typed_record(given: Mapping[str, Any]) -> Record:
 
 
 def _refuse_missing_features(record: Record) -> None:
-    if (record.get("Sharding") or {}).get("Shards"):
-        raise not_supported("Sharding", "shards")
     for field, feature in MISSING_TASKS.items():
         if any(map(_is_on, record.get(field) or ())):
             raise not_supported(field, feature)

@@ -23,6 +23,7 @@ import msgspec
 from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, POSITION, Transaction
 from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.view import key
@@ -40,6 +41,8 @@ from pynori.runtime import log
 from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
+
+SHARD_RESULTS_KEPT_S = 10  # for the node that has proposed a transaction, which asks each shard
 
 Outcome = tuple[int, list["CommandResult | Seen"]]  # the raft index of a transaction, and the results of its commands
 
@@ -95,7 +98,7 @@ class ClusterTransactions(Part):
         finally:
             del self._runs[outcome]
             self._waiting -= 1
-            if not self._waiting:
+            if not self._waiting and not is_shard(self._record):
                 self._results.clear()
 
     async def _wait_until_applied(self, index: int) -> None:
@@ -117,6 +120,12 @@ class ClusterTransactions(Part):
                 caught_up.set()
         else:
             self._report_if_due()
+
+    async def results_at(self, index: int) -> list[CommandResult | Seen]:
+        """Apply the transactions up to a raft index, and return the results that a shard has kept of that one."""
+        await self._state.wait_for_index(index)
+        await self._wait_until_applied(index)
+        return self._results.pop(index, [])
 
     def seen(self, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
         """The versions that documents have now, as results of a transaction that was applied before."""
@@ -302,11 +311,13 @@ class ClusterTransactions(Part):
 
     def _note(self, transaction: Transaction, results: list[CommandResult | Seen]) -> None:
         self._applied = transaction.index
-        if self._waiting:
+        if self._waiting or is_shard(self._record):
             if len(self._results) >= limits.STATE_COMMANDS_WAITING_MAX:
                 # The oldest is of another node's transaction, for fewer than that are proposed here at once.
                 del self._results[next(iter(self._results))]
             self._results[transaction.index] = results
+            if is_shard(self._record):
+                asyncio.get_running_loop().call_later(SHARD_RESULTS_KEPT_S, self._results.pop, transaction.index, None)
 
     async def _submit(self, group: list[Transaction]) -> list[list[CommandResult | Seen]]:
         batch, needs_thread = self._database.batch(), is_long(group)

@@ -7,7 +7,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from pynori.cluster.model.records import Record, group_id
+from pynori.cluster.model.records import Record, values_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import DatabaseDoesNotExist
@@ -42,7 +42,7 @@ class DatabaseIndexes(Indexes, Part):
         super().__init__(database, state.definitions, directory, threads, clock)
         self._followed = self._defined_by(record)
         self._skipped_settings: list[str] = []
-        self._stop_watching = state.compare_exchange.watch(group_id(record), self.values_changed)
+        self._stop_watching = state.compare_exchange.watch(values_id(record), self.values_changed)
 
     async def close(self) -> None:
         self._stop_watching()

@@ -14,6 +14,7 @@ from typing import Any
 from pynori.cluster.model import topology
 from pynori.cluster.model.database_topology import ALL_NODES, destinations, is_drained, paused, role
 from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.sharding import State, state_of
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.high_water import HighWater
 from pynori.cluster.state.replica import PASSIVE_TAG
@@ -36,8 +37,11 @@ from pynori.runtime.net.channel import Channel
 from pynori.runtime.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.cluster_transactions import ClusterTransactions
+from pynori.server.parts.shard_feeds import feeds
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
+
+REPLACED = "the database has been replaced by new shards"
 
 
 class DatabaseReplication(Replication, Part):
@@ -57,6 +61,7 @@ class DatabaseReplication(Replication, Part):
         self._is_holder = False  # a Member or a Rehab
         self._fed_by: set[str] = set()  # tags of the instances that have sent everything since this one opened
         self._has_recovered = False
+        self._is_replaced = False
         self._deletions_from: dict[
             str, int
         ] = {}  # by id of a sender: its last dropped tombstone, when compared with it
@@ -89,6 +94,9 @@ class DatabaseReplication(Replication, Part):
                 receivers.append(external_replication.destination_of(record, task).owner)
         self._runner.assign(self, external_replication.feeds(self, record))
         wanted += [each.destination for each in self._runner.tasks() if isinstance(each, external_replication.Feed)]
+        if (shard_map := self._state.sharded.maps.get(record["DatabaseName"].lower())) is not None:
+            wanted += feeds(shard_map, record["DatabaseName"], node, self._state.node_urls(self._state.url))
+        self._follow_retirement(state_of(record) is State.RETIRED)
         holders = {*record["Topology"]["Members"], *record["Topology"]["Rehabs"]}
         self._is_holder = node in holders
         if receivers:
@@ -97,6 +105,13 @@ class DatabaseReplication(Replication, Part):
         self.is_paused = lambda to: bool(held & {ALL_NODES, node}) or (to.is_internal and to.name in held)
         self.link_to(wanted, ConflictRules.of_record(record), receivers, holders - {node})
         self._end_recovery(False)
+
+    def _follow_retirement(self, is_replaced: bool) -> None:
+        """A shard that others have replaced takes documents only from its own instances."""
+        self._is_replaced = is_replaced
+        for link in self.incoming if is_replaced else ():
+            if link.hello.get("kind") != INTERNAL:
+                self._tasks.start("end of a link to a retired shard", link.close(REPLACED))
 
     def is_busy(self) -> bool:
         return bool(self.incoming or self.outgoing)
@@ -127,6 +142,10 @@ class DatabaseReplication(Replication, Part):
         """As `Replication.accept`. Raises: Forbidden, Unavailable."""
         if hello.get("kind") == INTERNAL:
             self._check_group(hello)
+        elif self._is_replaced:
+            raise Unavailable(REPLACED)
+        elif "successor" in hello:
+            self._check_group({**hello, "group": hello["successor"]})
         if hello.get("asks"):
             return tell_position(self._database, hello)
         if hello.get("kind") == INTERNAL:

@@ -65,7 +65,7 @@ class ReplicationStandby(Part):
 
     async def _publish(self) -> None:
         present = self._database.change_vector, self._database.last_etag  # in this order: rule R7 of replication
-        links = [link for link in self._replication.outgoing if not link.destination.is_internal]
+        links = [link for link in self._replication.outgoing if not link.destination.is_within_cluster]
         self._noted = {link: self._noted.get(link, present) for link in links}
         for link in links:
             (vector, etag), id = self._noted[link], link.destination.task_id

@@ -10,12 +10,18 @@ from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, guard_index
 from pynori.cluster.model.database_topology import is_retired, task_runner
 from pynori.cluster.model.records import all_tasks, instances
+from pynori.cluster.model.sharding import State, state_of
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, StoredDocument
 from pynori.parts.runner import Host, Task
 from pynori.runtime.clock import Clock
 
 __all__ = ["ClusterHost", "all_tasks", "responsible_node"]
+
+
+def runs_tasks(record: Mapping[str, Any]) -> bool:
+    """Return whether a group runs tasks. One that a resharding is filling, or has replaced, does not."""
+    return state_of(record) in (State.SERVING, State.FENCED)
 
 
 def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
@@ -27,7 +33,7 @@ def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
     """
     members: list[str] = sorted(record["Topology"]["Members"])
     mentors = {task["TaskId"]: task.get("MentorNode") or "" for task in all_tasks(record)}
-    if not members or task_id not in mentors:
+    if not members or task_id not in mentors or not runs_tasks(record):
         return ""
     is_pinned = any(task["TaskId"] == task_id and task.get("PinToMentorNode") for task in all_tasks(record))
     topology, mentor = record["Topology"], mentors[task_id]
@@ -54,6 +60,8 @@ class ClusterHost(Host):
         record = self._state.records.shared(self._database.name)
         if task.id:
             return responsible_node(record, task.id) == self._state.node_tag
+        if not runs_tasks(record):
+            return False
         unfit = self.clock_watch.outvoted_nodes() if task.needs_clock else ()
         return next((tag for tag in record["Topology"]["Members"] if tag not in unfit), "") == self._state.node_tag
 

@@ -1,0 +1,233 @@
+"""Commands about sharded databases: their creation and deletion, and the steps of a resharding.
+
+`cluster/model/sharding.py` describes the records. A new group is given as {Buckets, Members, Id}, where Id is that of
+its topology. The proposer chooses the nodes, because an encrypted database needs its key on them first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.commands import backups, databases, instance_files, levels
+from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.sharding import ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
+from pynori.errors import InvalidArgument, LimitExceeded, OperationFailed, RaftConcurrency
+
+
+def create(view: View, fields: Fields, index: int) -> None:
+    """Create a sharded database. fields: record, under the plain name; groups, each also with its Number."""
+    record = backups.with_server_wide(view, databases.new_record(view, fields))
+    numbers = [group["Number"] for group in fields["groups"]]
+    record = {**record, SHARDED_DATABASE: _settings(record, max(numbers) + 1)}
+    _check_room(view, len(numbers), len(numbers))
+    for number, group in zip(numbers, fields["groups"], strict=True):
+        _add_group(view, record, number, group, State.SERVING, index)
+    levels.note_level(view)
+
+
+def delete(view: View, fields: Fields, index: int) -> list[str]:
+    """Delete all groups of a sharded database, and return their names. fields: as of `databases.delete`."""
+    names = [record["DatabaseName"] for record in view.groups(fields["name"])]
+    for name in names:
+        databases.delete(view, {**fields, "name": name, "nodes": None}, index)
+    return names
+
+
+def add_shard(view: View, fields: Fields, index: int) -> int:
+    """Add a shard that has no buckets, or lost ones, and return its number. fields: database, group."""
+    shard_map = _map(view, fields["database"])
+    if shard_map.resharding is not None:
+        raise _busy(shard_map)
+    if sharding.difference(sharding.union([fields["group"]["Buckets"]]), shard_map.lost):
+        raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed")
+    _check_room(view, 1, len(shard_map.shards) + 1)
+    number: int = shard_map.settings["NextNumber"]
+    record = _change_settings(view, shard_map.record_name, {"NextNumber": number + 1}, index)
+    _add_group(view, record, number, fields["group"], State.SERVING, index)
+    return number
+
+
+# ---------------------------------------------------------------- resharding
+
+
+def begin(view: View, fields: Fields, index: int) -> list[int]:
+    """Add the hidden targets of a resharding, and return their numbers. An unsharded database becomes the source.
+
+    fields: database; sources, the ids of their groups; targets, new groups; bytes_per_second; at; reason.
+    """
+    if not view.groups(fields["database"]):
+        _convert(view, view.record(fields["database"]), index)
+    shard_map = _map(view, fields["database"])
+    if shard_map.resharding is not None:
+        raise _busy(shard_map)
+    sources = [shard for shard in shard_map.shards if shard.group_id in fields["sources"]]
+    if not sources or len(sources) != len(fields["sources"]):
+        raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed")
+    targets = fields["targets"]
+    _check_same_buckets(sources, targets)
+    _check_room(view, len(targets), len(shard_map.shards) - len(sources) + len(targets))
+
+    first: int = shard_map.settings["NextNumber"]
+    numbers = list(range(first, first + len(targets)))
+    resharding = {
+        "Id": index,
+        "Sources": [source.number for source in sources],
+        "Targets": numbers,
+        "BytesPerSecond": fields["bytes_per_second"],
+        "StartedAt": fields["at"],
+        "Reason": fields["reason"],
+    }
+    changes = {"NextNumber": first + len(targets), "Resharding": resharding}
+    record = _change_settings(view, sources[0].name, changes, index)
+    for number, target in zip(numbers, targets, strict=True):
+        _add_group(view, record, number, target, State.FILLING, index)
+    levels.note_level(view)
+    return numbers
+
+
+def fence(view: View, fields: Fields, index: int) -> None:
+    """Have the sources hold requests back, or serve again. fields: database, id, is_fenced."""
+    for source in _resharding_map(view, fields).sources:
+        _set_state(view, source.name, State.FENCED if fields["is_fenced"] else State.SERVING, index)
+
+
+def switch(view: View, fields: Fields, index: int) -> None:
+    """Let the targets serve in the place of the fenced sources.
+
+    fields: database, id, at; fence, the raft index of the fence; members, by the name of each source
+    and target, as they were when the proposer found the targets complete.
+    """
+    shard_map = _resharding_map(view, fields)
+    sources, targets = shard_map.sources, shard_map.targets
+    members = {group.name: list(group.members) for group in (*sources, *targets)}
+    fences = {(source.state, view.record(source.name)[SHARD]["Since"]) for source in sources}
+    if fences != {(State.FENCED, fields["fence"])} or members != fields["members"]:
+        raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed since they were fenced")
+    _check_same_buckets(sources, [{"Buckets": target.buckets} for target in targets])
+
+    for target in targets:
+        _set_state(view, target.name, State.SERVING, index)
+    for source in sources:
+        _set_state(view, source.name, State.RETIRED, index)
+    _end(view, shard_map, targets[0].name, {"Outcome": "Completed", "EndedAt": fields["at"]}, index)
+
+
+def cancel(view: View, fields: Fields, index: int) -> None:
+    """End a resharding and delete its targets. A conversion is undone. fields: database, id, at, why."""
+    shard_map = _resharding_map(view, fields)
+    for source in shard_map.sources:
+        _set_state(view, source.name, State.SERVING, index)
+    _end(view, shard_map, shard_map.record_name, {"Outcome": fields["why"], "EndedAt": fields["at"]}, index)
+    for target in shard_map.targets:
+        databases.delete(view, {"name": target.name, "nodes": None, "hard": True, "spared": []}, index)
+    if [shard.number for shard in shard_map.shards] == [ORIGINAL]:
+        record = view.record(shard_map.name)
+        view.put_record(
+            {**sharding.without_sharding(record), NEXT_NUMBER: record[SHARDED_DATABASE]["NextNumber"]}, index
+        )
+
+
+def release(view: View, fields: Fields, index: int) -> None:
+    """Delete an instance of a retired group. fields: name, group, node; covered, a vector that its successors have."""
+    record = view.get("records", fields["name"].lower())
+    if record is None or group_id(record) != fields["group"] or fields["node"] not in instances(record):
+        return
+    if sharding.state_of(record) is not State.RETIRED:
+        raise OperationFailed(f"{Shard.of(record).title} is not retired, so it must stay")
+    databases.delete(view, {"name": fields["name"], "nodes": [fields["node"]], "hard": False, "spared": []}, index)
+    instance_files.note_unremoved(view, record, [fields["node"]], index, {fields["node"]: fields["covered"]})
+
+
+# ---------------------------------------------------------------- their parts
+
+# In the record of a database whose conversion was cancelled. A node that was down may still have the folders of those
+# targets, so the next conversion takes other names.
+NEXT_NUMBER = "NextShardNumber"
+
+
+def _settings(record: Mapping[str, Any], next_number: int) -> dict[str, Any]:
+    name = record["DatabaseName"]
+    return {"Name": name, "Id": group_id(record), "NextNumber": next_number, "Resharding": None, "LastResharding": None}
+
+
+def _convert(view: View, record: Record, index: int) -> None:
+    """Make an unsharded database the only shard of a sharded one."""
+    own = {"Number": ORIGINAL, "Buckets": [[0, sharding.BUCKET_COUNT]], "State": State.SERVING.value, "Since": index}
+    settings = _settings(record, record.get(NEXT_NUMBER) or 0)
+    view.put_record({**record, SHARD: own, SHARDED_DATABASE: settings}, index)
+
+
+def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], state: State, index: int) -> None:
+    """Add a group with the definitions of the record `like`. A target starts with only one Member."""
+    name = sharding.group_name(like[SHARDED_DATABASE]["Name"], number)
+    nodes: list[str] = group["Members"]
+    databases.check_nodes(view, nodes)
+    ids = (group["Id"], like["Topology"]["ClusterTransactionIdBase64"])
+    members = nodes[:1] if state is State.FILLING else nodes
+    topology = database_topology.new(members, ids, like["Topology"]["DynamicNodesDistribution"])
+    for tag in nodes[len(members) :]:
+        topology = database_topology.add(topology, tag)
+    own = {"Number": number, "Buckets": group["Buckets"], "State": state.value, "Since": index}
+    record = {**sharding.shared_fields(like), "DatabaseName": name, "RollingIndexes": {}, SHARD: own}
+    view.put_record({**record, "Topology": databases.stamped(topology, index)}, index)
+    view.put("creating", name.lower(), {"nodes": nodes})
+
+
+def _check_room(view: View, added_count: int, shard_count: int) -> None:
+    if shard_count > limits.DATABASE_SHARDS_MAX:
+        raise LimitExceeded(
+            f"a database can have at most {limits.DATABASE_SHARDS_MAX} shards (DATABASE_SHARDS_MAX), got {shard_count}"
+        )
+    if len(view.keys("records")) + added_count > limits.DATABASES_MAX:
+        raise LimitExceeded(f"a cluster can have at most {limits.DATABASES_MAX} databases and shards (DATABASES_MAX)")
+
+
+def _check_same_buckets(sources: Sequence[Shard], targets: Sequence[Mapping[str, Any]]) -> None:
+    wanted = sharding.union(source.buckets for source in sources)
+    given = [sharding.union([target["Buckets"]]) for target in targets]
+    if not given or sharding.union(given) != wanted or sum(map(sharding.count, given)) != sharding.count(wanted):
+        raise InvalidArgument(f"the new shards must share the buckets {sharding.describe(wanted)} among them")
+
+
+def _map(view: View, database: str) -> ShardMap:
+    if not (records := view.groups(database)):
+        raise OperationFailed(f"database '{view.record(database)['DatabaseName']}' is not sharded")
+    return ShardMap(records)
+
+
+def _resharding_map(view: View, fields: Fields) -> ShardMap:
+    """Return the map of a database in which the resharding with the id `fields["id"]` is under way."""
+    records = view.groups(fields["database"])
+    if not records or (records[0][SHARDED_DATABASE]["Resharding"] or {}).get("Id") != fields["id"]:
+        raise RaftConcurrency(f"this resharding of database '{fields['database']}' has ended")
+    return ShardMap(records)
+
+
+def _busy(shard_map: ShardMap) -> OperationFailed:
+    return OperationFailed(
+        f"database '{shard_map.name}' is being resharded. "
+        f"Wait for that, or run: pynori database shard cancel {shard_map.name}"
+    )
+
+
+def _change_settings(view: View, name: str, changes: Mapping[str, Any], index: int) -> Record:
+    record = view.record(name)
+    view.put_record({**record, SHARDED_DATABASE: {**record[SHARDED_DATABASE], **changes}}, index)
+    return view.record(name)
+
+
+def _end(view: View, shard_map: ShardMap, name: str, outcome: Mapping[str, Any], index: int) -> None:
+    ended = {**(shard_map.resharding or {}), **outcome}
+    _change_settings(view, name, {"Resharding": None, "LastResharding": ended}, index)
+
+
+def _set_state(view: View, name: str, state: State, index: int) -> None:
+    """Change the state of a group. A target that begins to serve gets a new stamp, which clients notice."""
+    record = view.record(name)
+    if sharding.state_of(record) is State.FILLING:
+        record = {**record, "Topology": databases.stamped(record["Topology"], index)}
+    view.put_record({**record, SHARD: {**record[SHARD], "State": state.value, "Since": index}}, index)

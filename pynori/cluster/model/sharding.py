@@ -1,0 +1,273 @@
+"""Sharded databases in the cluster's state: the names and buckets of their shards, and the map from buckets to shards.
+
+A shard is an ordinary database group with a record of its own, named `shop$0`. Two fields mark that record. `Shard` has
+the group's number, its buckets, which never change, and its state. `ShardedDatabase` is the same in all groups of the
+database, as are the definitions: a command that changes them in one record changes them in all (`View.put_record`).
+The map is not stored. It follows from the records of the groups that serve.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import lru_cache
+from itertools import pairwise
+from typing import Any, Final
+
+from pynori_core.documents import id_bucket
+
+from pynori.errors import InvalidArgument, ShardUnavailable
+
+BUCKET_COUNT: Final = 1 << 20
+SHARD: Final = "Shard"
+SHARDED_DATABASE: Final = "ShardedDatabase"
+SEPARATOR: Final = "$"
+BITMAPS_CACHED: Final = 64  # of 128 KB each
+ORIGINAL: Final = -1  # the number of the group of a database that is being converted; it keeps the plain name
+
+# The fields in which the records of one database's groups may differ.
+OWN_FIELDS: Final = frozenset(("DatabaseName", "Etag", "Topology", "RollingIndexes", "RestoringOnNode", SHARD))
+
+Buckets = tuple[tuple[int, int], ...]  # ascending ranges that do not touch, each from its start to before its end
+ALL_BUCKETS: Final[Buckets] = ((0, BUCKET_COUNT),)
+
+
+class State(StrEnum):
+    """What a group does for its database."""
+
+    FILLING = "Filling"  # a resharding copies documents into it, and clients do not see it
+    SERVING = "Serving"
+    FENCED = "Fenced"  # it holds requests back until the resharding switches to its successors, or gives up
+    RETIRED = "Retired"  # its successors serve; each of its instances is deleted when they have all that it has
+
+
+@dataclass(frozen=True, slots=True)
+class Shard:
+    """One group of a sharded database, as of one moment of the cluster's state."""
+
+    name: str
+    number: int
+    group_id: str
+    buckets: Buckets
+    state: State
+    topology: Mapping[str, Any]
+
+    @classmethod
+    def of(cls, record: Mapping[str, Any]) -> Shard:
+        own = record[SHARD]
+        topology = record["Topology"]
+        buckets = tuple((start, end) for start, end in own["Buckets"])
+        group_id = topology["DatabaseTopologyIdBase64"]
+        return cls(record["DatabaseName"], own["Number"], group_id, buckets, State(own["State"]), topology)
+
+    @property
+    def members(self) -> Sequence[str]:
+        """The nodes that serve it, the preferred one first."""
+        members: Sequence[str] = self.topology["Members"]
+        return members
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the map leads to it."""
+        return self.state in (State.SERVING, State.FENCED)
+
+    @property
+    def title(self) -> str:
+        """The shard as messages name it."""
+        if self.number == ORIGINAL:
+            return f"the unsharded copy of database '{self.name}'"
+        return f"shard {self.number} of database '{plain_name(self.name)}'"
+
+
+class ShardMap:
+    """The groups of one sharded database, and which of them holds each bucket. Immutable."""
+
+    __slots__ = ("_owners", "_starts", "groups", "id", "is_disabled", "lost", "name", "settings", "shards")
+
+    def __init__(self, records: Sequence[Mapping[str, Any]]) -> None:
+        self.settings: Mapping[str, Any] = records[0][SHARDED_DATABASE]
+        self.name: str = self.settings["Name"]
+        self.id: str = self.settings["Id"]
+        self.is_disabled = bool(records[0]["Disabled"])
+        self.groups = tuple(sorted(map(Shard.of, records), key=lambda group: group.number))
+        self.shards = tuple(group for group in self.groups if group.is_current)
+        # The buckets of shards whose last node was removed by force.
+        self.lost = difference(ALL_BUCKETS, union(shard.buckets for shard in self.shards))
+        ranges: list[tuple[int, Shard | None]] = [(start, shard) for shard in self.shards for start, _ in shard.buckets]
+        ranges += [(start, None) for start, _ in self.lost]
+        ranges.sort(key=lambda range: range[0])
+        self._starts = [start for start, _ in ranges]
+        self._owners = [owner for _, owner in ranges]
+
+    @property
+    def resharding(self) -> Mapping[str, Any] | None:
+        """The resharding that is under way: Id, Sources, BytesPerSecond, StartedAt and Reason."""
+        resharding: Mapping[str, Any] | None = self.settings["Resharding"]
+        return resharding
+
+    @property
+    def resharding_id(self) -> int | None:
+        return None if self.resharding is None else int(self.resharding["Id"])
+
+    @property
+    def sources(self) -> list[Shard]:
+        """The shards that the resharding replaces."""
+        numbers = () if self.resharding is None else self.resharding["Sources"]
+        return [shard for shard in self.shards if shard.number in numbers]
+
+    @property
+    def targets(self) -> list[Shard]:
+        """The groups that the resharding fills."""
+        return [group for group in self.groups if group.state is State.FILLING]
+
+    @property
+    def record_name(self) -> str:
+        """The name of a group whose record has the database's definitions."""
+        return (self.shards or self.groups)[0].name
+
+    @property
+    def topology_index(self) -> int:
+        """The raft index of the last change of the nodes that serve the database."""
+        return max((int(shard.topology["Stamp"]["Index"]) for shard in self.shards), default=0)
+
+    def owner(self, bucket: int) -> Shard:
+        """Return the shard that holds a bucket. Raises ShardUnavailable if that shard is lost."""
+        shard = self._owners[bisect_right(self._starts, bucket) - 1]
+        if shard is None:
+            raise self._loss()
+        return shard
+
+    def shard_of(self, id: str) -> Shard:
+        """Return the shard that holds a document. Raises as `owner`."""
+        return self.owner(id_bucket(id))
+
+    def all_shards(self) -> Sequence[Shard]:
+        """Return the shards, for a request that needs all documents. Raises ShardUnavailable if one is lost."""
+        if self.lost:
+            raise self._loss()
+        return self.shards
+
+    def numbered(self, number: int) -> Shard:
+        """Return the shard of a number. Raises InvalidArgument."""
+        for shard in self.shards:
+            if shard.number == number:
+                return shard
+        known = ", ".join(str(shard.number) for shard in self.shards)
+        raise InvalidArgument(f"database '{self.name}' has no shard {number}. Its shards are {known}.")
+
+    def group(self, name: str) -> Shard | None:
+        """Return the group of a name, in any state."""
+        return next((group for group in self.groups if group.name.lower() == name.lower()), None)
+
+    def nodes(self) -> list[str]:
+        """Return the nodes to which clients are sent. Those on which a shard prefers its instance come first."""
+        preferred = {tag for shard in self.shards for tag in shard.members[:1]}
+        members = {tag for shard in self.shards for tag in shard.members}
+        return sorted(members, key=lambda tag: (tag not in preferred, len(tag), tag))
+
+    def _loss(self) -> ShardUnavailable:
+        return ShardUnavailable(
+            f"the shard of database '{self.name}' with the buckets {describe(self.lost)} was lost with its last node. "
+            f"Restore a backup, or give its documents up with: pynori database shard add {self.name} --replace-lost"
+        )
+
+
+# ---------------------------------------------------------------- names and records
+
+
+def plain_name(name: str) -> str:
+    """Return the name of the database to which a group belongs: `shop` for both `shop$0` and `shop`."""
+    return name.partition(SEPARATOR)[0]
+
+
+def group_name(database: str, number: int) -> str:
+    return database if number == ORIGINAL else f"{database}{SEPARATOR}{number}"
+
+
+def is_shard(record: Mapping[str, Any]) -> bool:
+    """Return whether a record is that of a group of a sharded database.
+
+    Earlier versions stored unknown fields as clients sent them, so the name of a field alone proves nothing.
+    """
+    shared = record.get(SHARDED_DATABASE)
+    return isinstance(shared, dict) and "Resharding" in shared and isinstance(record.get(SHARD), dict)
+
+
+def state_of(record: Mapping[str, Any]) -> State:
+    """Return the state of a group. An unsharded database always serves."""
+    return State(record[SHARD]["State"]) if is_shard(record) else State.SERVING
+
+
+def shared_fields(record: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in record.items() if name not in OWN_FIELDS}
+
+
+def own_fields(record: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in record.items() if name in OWN_FIELDS}
+
+
+def without_sharding(record: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a record without the fields that make it a shard's."""
+    return {name: value for name, value in record.items() if name not in (SHARD, SHARDED_DATABASE)}
+
+
+# ---------------------------------------------------------------- sets of buckets
+
+
+def count(buckets: Buckets) -> int:
+    return sum(end - start for start, end in buckets)
+
+
+def union(sets: Iterable[Iterable[Sequence[int]]]) -> Buckets:
+    joined: list[tuple[int, int]] = []
+    for start, end in sorted((start, end) for buckets in sets for start, end in buckets if start < end):
+        if joined and start <= joined[-1][1]:
+            joined[-1] = (joined[-1][0], max(end, joined[-1][1]))
+        else:
+            joined.append((start, end))
+    return tuple(joined)
+
+
+def intersection(left: Buckets, right: Buckets) -> Buckets:
+    return union([[(max(start, low), min(end, high)) for start, end in left for low, high in right]])
+
+
+def difference(buckets: Buckets, removed: Buckets) -> Buckets:
+    ends = [0, *(bound for range in removed for bound in range), BUCKET_COUNT]
+    return intersection(buckets, tuple(zip(ends[::2], ends[1::2], strict=True)))
+
+
+def divide(buckets: Buckets, part_count: int) -> list[Buckets]:
+    """Return consecutive parts of equal size. The last one takes the remainder, as in RavenDB."""
+    size = count(buckets) // part_count
+    if not size:
+        raise InvalidArgument(f"{count(buckets)} buckets cannot be divided among {part_count} shards")
+    return cut(buckets, [_nth(buckets, size * part) for part in range(1, part_count)])
+
+
+def cut(buckets: Buckets, bounds: Sequence[int]) -> list[Buckets]:
+    """Return the parts of a set before, between and after some ascending buckets."""
+    ends = [0, *bounds, BUCKET_COUNT]
+    return [intersection(buckets, (range,)) for range in pairwise(ends)]
+
+
+def _nth(buckets: Buckets, position: int) -> int:
+    for start, end in buckets:
+        if position < end - start:
+            return start + position
+        position -= end - start
+    raise AssertionError("the position is within the set")
+
+
+@lru_cache(BITMAPS_CACHED)
+def bitmap(buckets: Buckets) -> bytes:
+    """Return a set of buckets as the engine takes it."""
+    bits = sum((1 << end) - (1 << start) for start, end in buckets)
+    return bits.to_bytes(BUCKET_COUNT // 8, "little")
+
+
+def describe(buckets: Buckets) -> str:
+    """Return a set of buckets as people read it, with both ends of each range included."""
+    return ", ".join(f"{start}-{end - 1}" for start, end in buckets) or "none"

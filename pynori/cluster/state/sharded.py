@@ -1,0 +1,89 @@
+"""The sharded databases of the cluster: their maps as this node knows them, and the commands that change them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model import database_topology, sharding, topology
+from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import Shard, ShardMap
+from pynori.cluster.state.replica import Replica
+from pynori.errors import NamedDatabaseDoesNotExist, OperationFailed
+
+
+class ShardedDatabases:
+    """The maps of all sharded databases. A name may be spelt in any case."""
+
+    def __init__(self, replica: Replica) -> None:
+        self._replica = replica
+        # By the lower-case name of each database, and of each of its groups. This object stays, and others may keep it.
+        self.maps: dict[str, ShardMap] = {}
+        self._read(set(map(sharding.plain_name, replica.tables["records"])))
+
+    def changed(self, changed: Changed) -> None:
+        """Follow a change of the cluster's state. This comes before all other listeners."""
+        records = self._replica.tables["records"]
+        keys = [key for table, key in changed if table == "records"]
+        affected = [key for key in keys if key in self.maps or sharding.is_shard(records.get(key) or {})]
+        if affected:
+            self._read(set(map(sharding.plain_name, affected)))
+
+    def _read(self, databases: set[str]) -> None:
+        for key in [key for key in self.maps if sharding.plain_name(key) in databases]:
+            del self.maps[key]
+        groups: dict[str, dict[str, Record]] = {}
+        for key, record in self._replica.tables["records"].items():
+            if sharding.plain_name(key) in databases and sharding.is_shard(record):
+                groups.setdefault(sharding.plain_name(key), {})[key] = record
+        for database, records in groups.items():
+            self.maps |= dict.fromkeys((database, *records), ShardMap(list(records.values())))
+
+    # ------------------------------------------------------------ reading
+
+    def get(self, name: str) -> ShardMap | None:
+        """Return the map of the sharded database with this plain name. The name of a shard gives None."""
+        return None if sharding.SEPARATOR in name else self.maps.get(name.lower())
+
+    def find(self, name: str) -> ShardMap:
+        """Return the map of a database that a request names. Raises NamedDatabaseDoesNotExist, OperationFailed."""
+        if (shard_map := self.get(name)) is not None:
+            return shard_map
+        if name.lower() in self._replica.tables["records"]:
+            raise OperationFailed(f"database '{name}' is not sharded")
+        raise NamedDatabaseDoesNotExist(name)
+
+    def all(self) -> list[ShardMap]:
+        return [shard_map for key, shard_map in self.maps.items() if sharding.SEPARATOR not in key]
+
+    def record_name(self, name: str) -> str:
+        """Return the name of a record that has the definitions of a database, whether it is sharded or not."""
+        shard_map = self.get(name)
+        return name if shard_map is None else shard_map.record_name
+
+    def place(self, factor: int, named_nodes: Sequence[Sequence[str]], staying: Sequence[Shard]) -> list[list[str]]:
+        """Choose the nodes of new groups. Each has an entry in `named_nodes`, which is empty to leave the choice open.
+
+        They go to the nodes with the fewest of the `staying` shards, and then to those with the fewest databases.
+        """
+        replica = self._replica
+        loads = dict.fromkeys(topology.nodes(replica.topology), 0)
+        for record in replica.tables["records"].values():
+            for tag in loads.keys() & database_topology.instances(record["Topology"]):
+                loads[tag] += 1
+        candidates = sorted(loads, key=lambda tag: (loads[tag], tag != replica.node_tag))
+        away = replica.away()
+        topologies: list[Mapping[str, Any]] = [shard.topology for shard in staying]
+        placed = []
+        for named in named_nodes:
+            members = database_topology.place(0 if named else factor, named, candidates, away, topologies)
+            topologies.append(database_topology.new(members, ("", ""), False))
+            placed.append(members)
+        return placed
+
+    # ------------------------------------------------------------ changing
+
+    async def propose(self, command: str, **fields: Any) -> tuple[int, Any]:
+        """Propose a command of `cluster/commands/sharding.py`, and return its raft index and its result."""
+        return await self._replica.driver.propose(f"sharding.{command}", fields)

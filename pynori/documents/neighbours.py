@@ -1,0 +1,175 @@
+"""What the database of a shard knows of the other shards: it sends them writes, and reads documents from them.
+
+`Database.neighbours` is None in a database that is not sharded. The engine reads only its own buckets, and raises an
+error for any other id. Code that may need such a document reads it through one of the classes here.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from typing import Any, Protocol, TypeVar
+
+import msgspec
+from pynori_core.base import ConflictError
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
+
+from pynori.errors import WrongShard
+
+Result = TypeVar("Result")
+Holds = Callable[[str], bool]
+
+
+class ForeignDocument(msgspec.Struct, array_like=True, frozen=True, tag=1):
+    """A document of another shard, with the attributes of a `StoredDocument` that make sense outside its shard."""
+
+    id: str
+    json: bytes
+    change_vector: str
+    last_modified: str
+    collection: str
+    flags: str
+
+    @property
+    def size_bytes(self) -> int:
+        return len(self.json)
+
+
+class ForeignConflict(msgspec.Struct, array_like=True, frozen=True, tag=2):
+    """A document of another shard that is in conflict."""
+
+    id: str
+    message: str
+    etag: int
+
+
+Fetched = ForeignDocument | ForeignConflict | None
+
+
+class Neighbours(Protocol):
+    """The other shards, as one instance of a shard reaches them. Belongs to the event loop."""
+
+    @property
+    def holds(self) -> Holds:
+        """A function that tells whether this shard holds an id. Its results never change. Any thread may call it."""
+
+    def lets_pass(self, batch: Batch) -> bool:
+        """Return whether a batch can go straight to this instance's writer."""
+
+    def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
+        """Write a batch that has to wait or concerns other shards, all of it or nothing."""
+
+    async def wait_for_locks(self, batch: Batch) -> None:
+        """Return when no batch over several shards has locked a document of this batch."""
+
+    async def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
+        """Return the document of each id from the shard that holds it."""
+
+    async def ask(self, id: str, question: str) -> bytes:
+        """Return the result of a script's question about the extensions of a document, from the shard that holds it."""
+
+    async def has_prefix(self, prefix: str) -> bool:
+        """Return whether any shard may have a document whose id begins with a prefix."""
+
+
+def read_for_neighbour(snapshot: DocumentSnapshot, id: str, has_json: bool) -> Fetched:
+    """Return what `Neighbours.fetch` gives another shard for one id."""
+    try:
+        stored = (snapshot.get if has_json else snapshot.head)(id, conflict_raises=True)
+    except ConflictError as error:
+        return ForeignConflict(error.document_id, str(error), error.offset)
+    if stored is None:
+        return None
+    json = stored.json if has_json else b""
+    return ForeignDocument(stored.id, json, stored.change_vector, stored.last_modified, stored.collection, stored.flags)
+
+
+def as_read(fetched: Fetched, conflict_raises: bool) -> ForeignDocument | None:
+    """Return or raise what a snapshot does for a document that it has itself."""
+    if not isinstance(fetched, ForeignConflict):
+        return fetched
+    if not conflict_raises:
+        return None
+    error = ConflictError(fetched.message, fetched.etag, 0)
+    error.document_id = fetched.id
+    raise error
+
+
+class DeferredReads:
+    """Reads from other shards for code on the event loop, which cannot wait for them.
+
+    What has not been fetched reads as missing, and is noted as lacking. The caller then discards what it has computed,
+    awaits `fetch_lacking`, and computes it again.
+    """
+
+    def __init__(self, neighbours: Neighbours) -> None:
+        self.holds = neighbours.holds
+        self._neighbours = neighbours
+        self._documents: dict[str, Fetched] = {}
+        self._results: dict[str, bytes] = {}  # by question
+        self._lacking_ids: dict[str, None] = {}
+        self._lacking_questions: dict[str, str] = {}  # each with the id of its document
+
+    @property
+    def is_lacking(self) -> bool:
+        return bool(self._lacking_ids or self._lacking_questions)
+
+    def lacks(self, id: str) -> bool:
+        return id in self._lacking_ids
+
+    def read(self, id: str, conflict_raises: bool) -> Any:
+        """The hook `DocumentSnapshot.elsewhere`."""
+        if self.holds(id):
+            return NotImplemented
+        if id not in self._documents:
+            self._lacking_ids[id] = None
+            return None
+        return as_read(self._documents[id], conflict_raises)
+
+    def ask(self, topic: str, id: str, *values: Any) -> Any:
+        """Return the result of a script's question about another shard's document, or None while that is lacking."""
+        question = msgspec.json.encode((topic, id, *values)).decode()
+        if question not in self._results:
+            self._lacking_questions[question] = id
+            return None
+        return msgspec.json.decode(self._results[question])
+
+    async def fetch(self, ids: Iterable[str]) -> None:
+        """Fetch those of some documents that other shards hold, unless they are here already."""
+        wanted = [id for id in dict.fromkeys(ids) if id not in self._documents and not self.holds(id)]
+        if wanted:
+            self._documents.update(zip(wanted, await self._neighbours.fetch(wanted), strict=True))
+
+    async def fetch_lacking(self) -> None:
+        await self.fetch(self._lacking_ids)
+        self._lacking_ids.clear()
+        while self._lacking_questions:
+            question, id = self._lacking_questions.popitem()
+            self._results[question] = await self._neighbours.ask(id, question)
+
+
+class BlockingReads:
+    """Reads from other shards for a thread, which waits while the event loop fetches them."""
+
+    def __init__(self, neighbours: Neighbours, loop: asyncio.AbstractEventLoop) -> None:
+        self.holds = neighbours.holds
+        self.neighbours = neighbours
+        self._loop = loop
+
+    def read(self, id: str, conflict_raises: bool) -> Any:
+        """The hook `DocumentSnapshot.elsewhere`. On the event loop it raises WrongShard for another shard's id."""
+        if self.holds(id):
+            return NotImplemented
+        return as_read(self.fetch([id])[0], conflict_raises)
+
+    def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
+        return self._wait_for(self.neighbours.fetch(ids, has_json))
+
+    def has_prefix(self, prefix: str) -> bool:
+        return self._wait_for(self.neighbours.has_prefix(prefix))
+
+    def _wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
+        if asyncio._get_running_loop() is self._loop:
+            work.close()
+            raise WrongShard("the request needs a document that another shard holds")
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()

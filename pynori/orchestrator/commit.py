@@ -1,0 +1,249 @@
+"""The coordinator's side of a batch over several shards, which is a two-phase commit.
+
+The coordinator is the instance that was given the batch. The other shards prepare their parts (`intents.py`). It then
+writes its own part together with a note, and that commit is the decision. The note stays until every part is applied.
+A transaction that is neither running nor noted was aborted, so an abort needs no write.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import Batch, CommandResult, select_commands
+
+from pynori import limits
+from pynori.cluster.model.sharding import Shard
+from pynori.documents.database import Database
+from pynori.documents.kinds import Kind, note_command
+from pynori.documents.receipts import Receipt
+from pynori.errors import (
+    PartLocked,
+    PynoriError,
+    ShardMoved,
+    TimeoutExpired,
+    UnknownOutcome,
+    with_our_errors,
+)
+from pynori.orchestrator.intents import ABORTED, COMMITTED, FORMAT_VERSION, PENDING
+from pynori.orchestrator.locks import Lock, Locks
+from pynori.orchestrator.parts import Part, Split
+from pynori.orchestrator.shards import Instance, Shards
+from pynori.runtime.net.calls import NoResponse
+from pynori.runtime.rand import Rand
+from pynori.runtime.scheduling import gil
+
+NOTES: Final = "sharding/decisions"  # the id of the notes; each is named by its transaction
+
+
+class Decision(msgspec.Struct, array_like=True, frozen=True):
+    """The body of a decision's note."""
+
+    version: int
+    participants: list[Instance]
+
+
+class Coordinator:
+    """Coordinates the batches over several shards that one instance is given. Belongs to its event loop."""
+
+    def __init__(
+        self, database: Database, own: Instance, locks: Locks, shards: Shards, rand: Rand, admit: Callable[[], None]
+    ) -> None:
+        """admit: raises ShardMoved unless the instance may write its own documents now."""
+        self._admit = admit
+        self._database = database
+        self._own = own
+        self._locks = locks
+        self._shards = shards
+        self._rand = rand
+        self._running: set[bytes] = set()  # the ids of the transactions whose callers wait
+        self._undecided: set[bytes] = set()  # a failed sync has left it open whether these are committed
+        self._undelivered = self._load()  # by committed transaction: the participants that may not have applied it
+        self.own_part_count = 0  # of the running transactions that write documents of this shard
+
+    @with_our_errors
+    def _load(self) -> dict[bytes, list[Instance]]:
+        with closing(self._database.snapshot()) as snapshot:
+            notes = snapshot.extensions(Kind.NOTE, NOTES)
+        return {note.name: msgspec.msgpack.decode(note.body, type=Decision).participants for note in notes}
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether no participant may still need this instance."""
+        return not (self._running or self._undelivered)
+
+    def decision(self, id: bytes) -> str:
+        """Return what a participant in doubt has to do with its part."""
+        if id in self._undelivered:
+            return COMMITTED
+        return PENDING if id in self._running or id in self._undecided else ABORTED
+
+    # ---- one transaction
+
+    async def write(self, batch: Batch, split: Split, is_accepted: bool, deadline: float) -> list[CommandResult]:
+        """Write all parts of a batch, or none. `deadline` ends the wait for locks, by the time of the event loop.
+
+        All shards are asked at once, and none waits for a lock. If one meets a lock, it starts again and asks one
+        shard after the other, in the order of their numbers. Each may then wait, because that cannot form a cycle.
+        """
+        is_large = batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX
+        own, parts = await gil.run(is_large, partial(_take_apart, batch, split))
+        try:
+            return await self._attempt(own, parts, split, is_accepted, None)
+        except PartLocked:
+            return await self._attempt(own, parts, split, is_accepted, deadline)
+
+    async def _attempt(
+        self, own: Batch, parts: Mapping[int, Part], split: Split, is_accepted: bool, deadline: float | None
+    ) -> list[CommandResult]:
+        if split.has_own_documents:
+            self._admit()
+        id = self._database.last_etag.to_bytes(8, "big") + self._rand.random_bytes(16)  # it also names a receipt
+        lock = Lock(own, self._own.node)
+        asked: dict[int, Instance] = {}  # by the number of the shard
+        self._running.add(id)
+        self.own_part_count += split.has_own_documents
+        try:
+            try:
+                await self._prepare_all(id, parts, split, lock, asked, deadline)
+                own_results = await self._decide(id, own, list(asked.values()), is_accepted)
+            except BaseException:
+                self._locks.release(lock)
+                if id not in self._undecided:
+                    await self._abort(id, list(asked.values()))
+                raise
+            finally:
+                self._locks.release(lock)
+                self.own_part_count -= split.has_own_documents
+            return split.joined(own_results, await self._apply_all(id, split, asked))
+        finally:
+            self._running.discard(id)
+
+    async def _prepare_all(
+        self,
+        id: bytes,
+        parts: Mapping[int, Part],
+        split: Split,
+        lock: Lock,
+        asked: dict[int, Instance],
+        deadline: float | None,
+    ) -> None:
+        """Lock this instance's documents and prepare the other parts. Without a deadline, nobody waits for a lock."""
+
+        def prepare(number: int) -> Awaitable[None]:
+            return self._prepare(id, split.foreign[number][0], parts[number], asked, deadline)
+
+        if deadline is None:
+            if self._locks.blocker_of(lock) is not None:
+                raise PartLocked("another batch over several shards has locked a document")
+            self._locks.take(lock)
+            outcomes = await asyncio.gather(*map(prepare, parts), return_exceptions=True)
+            _raise_first([outcome for outcome in outcomes if outcome is not None])
+            return
+        own_group = self._shards.map.group(self._own.name)
+        own_number = 0 if own_group is None else own_group.number
+        for number in sorted({*parts, own_number}):
+            if number in parts:
+                await prepare(number)
+            if number == own_number:
+                await self._locks.wait_until_free(lock, deadline)
+                self._locks.take(lock)
+
+    async def _prepare(
+        self, id: bytes, shard: Shard, part: Part, asked: dict[int, Instance], deadline: float | None
+    ) -> None:
+        wait_s = 0.0 if deadline is None else max(0.001, deadline - asyncio.get_running_loop().time())
+
+        async def send(instance: Instance) -> None:
+            asked[shard.number] = instance
+            try:
+                await self._shards.network.send(instance, "prepare", (id, self._own, part, wait_s))
+            except NoResponse as error:
+                # It may have an intent, so no other instance may get the part under this id. The batch starts again.
+                raise ShardMoved(f"{shard.title} is unavailable (node {instance.node}: {error})") from error
+
+        await self._shards.reach(shard, send, writes=True)
+
+    async def _decide(
+        self, id: bytes, own: Batch, participants: list[Instance], is_accepted: bool
+    ) -> list[CommandResult]:
+        """Commit this instance's part with the decision. The receipt tells the other instances of this shard."""
+        _add_decision(own, id, participants)
+        try:
+            results = await self._database.submit_here(own, is_accepted)
+        except (UnknownOutcome, asyncio.CancelledError):
+            self._undecided.add(id)  # the database is opened again, and then knows
+            raise
+        self._undelivered[id] = participants
+        return results
+
+    async def _abort(self, id: bytes, participants: Sequence[Instance]) -> None:
+        """Release the participants' locks. One that does not hear of it asks."""
+        network = self._shards.network
+        reachable = [instance for instance in participants if network.is_reachable(instance.node)]
+        await asyncio.gather(*(self._send(instance, "abort", id) for instance in reachable), return_exceptions=True)
+
+    async def _apply_all(self, id: bytes, split: Split, asked: Mapping[int, Instance]) -> dict[int, list[bytes]]:
+        calls = (self._send(instance, "apply", id) for instance in asked.values())
+        outcomes = dict(zip(asked, await asyncio.gather(*calls, return_exceptions=True), strict=True))
+        failed = {number: outcome for number, outcome in outcomes.items() if isinstance(outcome, BaseException)}
+        self._undelivered[id] = [asked[number] for number in failed]
+        for number, outcome in outcomes.items():
+            if not isinstance(outcome, list):
+                # Clients send a batch again after most other errors.
+                raise TimeoutExpired(
+                    f"the batch is stored, but {split.foreign[number][0].title} has not confirmed its part, which it "
+                    f"applies as soon as it can (node {asked[number].node}: {outcome or 'the result was not kept'})"
+                )
+        return outcomes  # type: ignore[return-value]
+
+    async def _send(self, instance: Instance, name: str, id: bytes) -> Any:
+        return await self._shards.network.send(instance, name, (id,))
+
+    # ---- decisions that outlive their requests
+
+    async def deliver_old(self) -> None:
+        """Have the participants apply what is committed, and erase the notes that nobody needs any more."""
+        ids = [id for id in self._undelivered if id not in self._running]
+        await asyncio.gather(*(self._deliver(id) for id in ids if self._undelivered[id]))
+        delivered = [id for id in ids if not self._undelivered[id]][: limits.BATCH_COMMANDS_MAX]
+        if not delivered:
+            return
+        erasures = Batch()
+        for id in delivered:
+            note_command(NOTES, id, b"").add(erasures)
+        await self._database.submit_here(erasures)
+        for id in delivered:
+            del self._undelivered[id]
+
+    async def _deliver(self, id: bytes) -> None:
+        for instance in list(self._undelivered[id]):
+            with suppress(PynoriError):
+                try:
+                    await self._send(instance, "apply", id)
+                except PynoriError:
+                    if not await self._shards.network.is_gone(instance):
+                        raise
+                self._undelivered[id].remove(instance)
+
+
+@with_our_errors
+def _take_apart(batch: Batch, split: Split) -> tuple[Batch, dict[int, Part]]:
+    parts = {number: Part.of(batch, positions) for number, (_, positions) in split.foreign.items()}
+    return select_commands(batch, split.own), parts
+
+
+@with_our_errors
+def _add_decision(own: Batch, id: bytes, participants: list[Instance]) -> None:
+    note_command(NOTES, id, msgspec.msgpack.encode(Decision(FORMAT_VERSION, participants))).add(own)
+    Receipt(id, 0).add_without_results(own)
+
+
+def _raise_first(errors: Sequence[BaseException]) -> None:
+    """Raise the first error, preferring one that a second attempt would meet again."""
+    if errors:
+        raise min(errors, key=lambda error: isinstance(error, PartLocked | ShardMoved))

@@ -1,0 +1,297 @@
+"""One instance of a shard among the others: it sends each write where it belongs, and reads from the other shards.
+
+Any instance can thus serve a request for the whole database. `Database.submit` hands it the batches that cannot go
+straight to the writer, so batches, bulk inserts, imports and patches need no code of their own for shards. A write that
+meets a fence waits, and then goes to the shards that have replaced this one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Coroutine, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from typing import Any, Final, TypeVar
+
+import msgspec
+from pynori_core.documents import Batch, CommandResult, id_bucket, stays_within
+
+from pynori import limits
+from pynori.cluster.model.sharding import Shard, State, bitmap
+from pynori.documents import receipts
+from pynori.documents.contents import Content, read_chunk
+from pynori.documents.database import Database
+from pynori.documents.neighbours import Fetched, Holds, read_for_neighbour
+from pynori.documents.numbers import has_prefix
+from pynori.documents.script_extensions import answer
+from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
+from pynori.orchestrator.commit import Coordinator
+from pynori.orchestrator.intents import ABORTED, COMMITTED, Intents, copy_contents
+from pynori.orchestrator.locks import Lock, Locks
+from pynori.orchestrator.parts import Part, Split, has_many_new_ids, records_of
+from pynori.orchestrator.shards import Instance, Shards, together
+from pynori.runtime.rand import Rand
+from pynori.runtime.scheduling import gil
+
+Result = TypeVar("Result")
+
+# A fence that the cluster has not ended by then ends by itself, so that a shard does not need the majority to serve.
+FENCE_S_MAX: Final = 10.0
+FETCH_SIZE_BYTES: Final = 8 * limits.MIB  # after so many, the result of a fetch ends and the caller asks for the rest
+CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the database closes
+
+
+class ShardInstance:
+    """The `Neighbours` of a shard's database, and what the other shards call on it. Belongs to its event loop."""
+
+    def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand) -> None:
+        self.shards = shards
+        self.shard = shard
+        self.is_leaving = False  # the instance is being removed from its group, and takes no new batches
+        self._database = database
+        self._rand = rand
+        self._loop = asyncio.get_running_loop()
+        self._own = Instance.of(shard, shards.network.node_tag)
+        self._locks = Locks()
+        self.intents = Intents(database, self._locks, shards)
+        self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self.admit)
+        self._buckets = bitmap(shard.buckets) if shard.buckets else None  # of the ids that are read and written here
+        self._fence: int | None = None  # the raft index of the last fence
+        self._fence_timer: asyncio.TimerHandle | None = None  # while that holds
+        self._work: set[asyncio.Task[Any]] = set()
+        self._is_sharded = True
+        self._is_closed = False
+
+    # ---- the state of the group
+
+    def follow(self, shard: Shard, since: int) -> None:
+        """Take the group's present state, which it has had since a raft index."""
+        self.shard = shard
+        if shard.state is State.RETIRED:
+            self._buckets = None
+        if shard.state is not State.FENCED:
+            self._lift_fence()
+        elif since != self._fence:
+            self._lift_fence()
+            self._fence = since
+            self._fence_timer = self._loop.call_later(FENCE_S_MAX, self._lift_fence)
+
+    def end_sharding(self) -> None:
+        """The conversion of this database was cancelled, so the writes that wait belong here."""
+        self._is_sharded = False
+        self._lift_fence()
+
+    def _lift_fence(self) -> None:
+        if self._fence_timer is not None:
+            self._fence_timer.cancel()
+            self._fence_timer = None
+
+    @property
+    def fence(self) -> int | None:
+        """The raft index of the fence behind which no document can change any more, if there is one."""
+        is_quiet = self._fence_timer is not None and not self.intents and not self.coordinator.own_part_count
+        return self._fence if is_quiet else None
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether this instance has no part in any batch over several shards."""
+        return not self.intents and self.coordinator.is_settled and not self._work
+
+    def admit(self) -> None:
+        """Raise ShardMoved unless this instance serves its buckets now."""
+        if self._fence_timer is not None:
+            raise ShardMoved(f"{self.shard.title} is being replaced by other shards")
+        if not self.shard.is_current:
+            raise ShardMoved(f"{self.shard.title} is {self.shard.state.lower()}, and serves no requests")
+
+    async def look(self) -> None:
+        """Finish the batches that a failure has interrupted. Call it a few times per second."""
+        with suppress(PynoriError):
+            await self.intents.resolve_old()
+        with suppress(PynoriError):
+            await self.coordinator.deliver_old()
+
+    async def close(self) -> None:
+        self._is_closed = True
+        self._lift_fence()
+        if self._work:
+            _, running = await asyncio.wait(self._work, timeout=CLOSE_S_MAX)
+            for task in running:
+                task.cancel()
+            await asyncio.gather(*running, return_exceptions=True)
+
+    def _uninterrupted(self, work: Coroutine[Any, Any, Result]) -> asyncio.Future[Result]:
+        """Do work to its end, even if its caller is cancelled."""
+        if self._is_closed:
+            work.close()
+            raise DatabaseClosed(f"the database '{self._database.name}' is closed")
+        task = self._loop.create_task(work)
+        self._work.add(task)
+        task.add_done_callback(self._work.discard)
+        return asyncio.shield(task)
+
+    # ---- writes
+
+    def lets_pass(self, batch: Batch) -> bool:
+        buckets = self._buckets if self._fence_timer is None else None
+        if not stays_within(batch, buckets) or has_many_new_ids(batch):
+            return False
+        return not self._locks or self._locks.blocker_of(Lock(batch)) is None
+
+    def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
+        return self._uninterrupted(self._write(batch, is_accepted, skips_validation))
+
+    async def _write(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
+        if not skips_validation:
+            await self._database.validate(batch)
+        return await self.shards.retrying(partial(self._route, batch, is_accepted))
+
+    async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
+        # A batch that replication or the cluster has brought only waits for locks.
+        if stays_within(batch, None) or not self._is_sharded:
+            await self.wait_for_locks(batch)
+            return await self._database.submit_here(batch, is_accepted)
+        split = Split(batch, self.shards.map, self.shard.group_id, self._rand)
+        if not split.foreign:
+            return await self._write_here(batch, is_accepted)
+        if not split.own and len(split.foreign) == 1:
+            return await self._write_elsewhere(batch, split)
+        self._refuse_if_leaving()
+        return await self.coordinator.write(batch, split, is_accepted, self._lock_deadline())
+
+    async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
+        await self.wait_for_locks(batch)
+        self.admit()
+        return await self._database.submit_here(batch, is_accepted)
+
+    async def _write_elsewhere(self, batch: Batch, split: Split) -> list[CommandResult]:
+        ((shard, positions),) = split.foreign.values()
+        part = await gil.run(batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of, batch, positions))
+        records = await self.shards.call(shard, "write", self._own, part, writes=True)
+        return split.joined((), {shard.number: records})
+
+    async def wait_for_locks(self, batch: Batch) -> None:
+        if self._locks:
+            await self._locks.wait_until_free(Lock(batch), self._lock_deadline())
+
+    def _lock_deadline(self) -> float:
+        return self._loop.time() + limits.SHARD_LOCK_WAIT_MS_MAX / 1_000
+
+    def _refuse_if_leaving(self) -> None:
+        if self.is_leaving:
+            raise DatabaseNotRelevant(f"Database '{self._own.name}' is being removed from node {self._own.node}")
+
+    # ---- reads
+
+    @property
+    def holds(self) -> Holds:
+        return partial(_is_among, self._buckets)
+
+    async def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
+        return await self.shards.retrying(partial(fetch, self.shards, ids, has_json))
+
+    async def ask(self, id: str, question: str) -> bytes:
+        result: bytes = await self.shards.retrying(
+            lambda: self.shards.call(self.shards.map.shard_of(id), "question", question)
+        )
+        return result
+
+    async def has_prefix(self, prefix: str) -> bool:
+        shards = self.shards
+        return any(await shards.retrying(lambda: shards.call_each(shards.map.all_shards(), "has prefix", prefix)))
+
+    # ---- the calls of other shards, which PROTOCOL.md lists
+
+    async def serve_write(self, sender: Sequence[str], sent_part: Any) -> list[bytes]:
+        part, batch = await _received(sent_part)
+        contents = part.contents()
+        with self._database.contents.held(contents):
+            await copy_contents(self._database, self.shards, Instance(*sender), contents)
+            return records_of(await self._write_here(batch, False))
+
+    async def serve_prepare(self, id: bytes, sender: Sequence[str], sent_part: Any, wait_s: float) -> None:
+        coordinator = Instance(*sender)
+        part, batch = await _received(sent_part)
+        lock = self.intents.lock_for(part, batch, coordinator)
+
+        async def prepare() -> None:
+            if wait_s:
+                await self._locks.wait_until_free(lock, self._loop.time() + wait_s)
+            self.admit()
+            self._refuse_if_leaving()
+            await self.intents.prepare(id, coordinator, part, batch, lock)
+
+        await self._uninterrupted(prepare())
+
+    def serve_apply(self, id: bytes) -> Awaitable[list[bytes] | None]:
+        return self._uninterrupted(self.intents.apply(id))
+
+    def serve_abort(self, id: bytes) -> Awaitable[None]:
+        return self._uninterrupted(self.intents.abort(id))
+
+    def serve_decision(self, id: bytes) -> str:
+        decision = self.coordinator.decision(id)
+        # An instance that has replaced a lost one has none of its notes, but may have got the receipt.
+        return COMMITTED if decision == ABORTED and self.serve_receipt(id) else decision
+
+    def serve_receipt(self, id: bytes) -> bool:
+        with closing(self._database.snapshot()) as snapshot:
+            return receipts.find(snapshot, id) not in (None, receipts.VOID)
+
+    @with_our_errors
+    def serve_chunk(self, digest: bytes, size_bytes: int, number: int) -> bytes:
+        with closing(self._database.snapshot()) as snapshot:
+            return read_chunk(snapshot, Content(digest, size_bytes), number)
+
+    def serve_fetch(self, ids: list[str], has_json: bool) -> Awaitable[list[Fetched]]:
+        needs_thread = len(ids) > limits.LOOP_ITEMS_MAX or self._database.cold_reads.are_likely
+        return gil.run(needs_thread, partial(self._read, ids, has_json))
+
+    @with_our_errors
+    def _read(self, ids: list[str], has_json: bool) -> list[Fetched]:
+        documents: list[Fetched] = []
+        size_bytes = 0
+        with closing(self._database.snapshot()) as snapshot:
+            for id in ids:
+                documents.append(document := read_for_neighbour(snapshot, id, has_json))
+                size_bytes += getattr(document, "size_bytes", 0)
+                if size_bytes > FETCH_SIZE_BYTES:
+                    break
+        return documents
+
+    def serve_question(self, question: str) -> bytes:
+        with closing(self._database.snapshot()) as snapshot:
+            return answer(snapshot, question)
+
+    def serve_has_prefix(self, prefix: str) -> bool:
+        return bool(self._database.conflict_count) or has_prefix(self._database, prefix)  # a listing omits conflicts
+
+
+async def fetch(shards: Shards, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
+    """Return the document of each id from the shard that holds it. Raises ShardMoved, ShardUnavailable."""
+    shard_map = shards.map
+    by_shard: dict[int, tuple[Shard, list[str]]] = {}
+    for id in dict.fromkeys(ids):
+        shard = shard_map.shard_of(id)
+        by_shard.setdefault(shard.number, (shard, []))[1].append(id)
+    documents: dict[str, Fetched] = {}
+
+    async def fetch_from(shard: Shard, wanted: list[str]) -> None:
+        while wanted:
+            fetched = msgspec.convert(await shards.call(shard, "fetch", wanted, has_json), list[Fetched])
+            documents.update(zip(wanted, fetched, strict=False))
+            wanted = wanted[len(fetched) :]
+
+    await together(fetch_from(shard, wanted) for shard, wanted in by_shard.values())
+    return [documents[id] for id in ids]
+
+
+async def _received(sent_part: Any) -> tuple[Part, Batch]:
+    part = msgspec.convert(sent_part, Part)
+    is_large = len(part.commands) > limits.GIL_STEP_ITEMS
+    return part, await gil.run(is_large, part.batch)
+
+
+def _is_among(buckets: bytes | None, id: str) -> bool:
+    bucket = id_bucket(id)
+    return buckets is not None and bool(buckets[bucket >> 3] & 1 << (bucket & 7))

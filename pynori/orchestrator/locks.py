@@ -1,0 +1,82 @@
+"""The locks of one instance: the documents that batches over several shards are about to write.
+
+Only such batches take locks. Every other write waits while it names a locked document. Reads never wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+
+from pynori_core.documents import Batch, batch_keys
+
+from pynori.errors import ShardUnavailable
+
+
+class Lock:
+    """The documents that a batch names: some by their keys, and all with certain prefixes."""
+
+    __slots__ = ("keys", "owner", "prefixes", "released")
+
+    def __init__(self, batch: Batch, owner: str = "", more_keys: Iterable[bytes] = ()) -> None:
+        """owner: the node that decides about the batch, for messages."""
+        self.keys, self.prefixes = batch_keys(batch)
+        self.keys.update(more_keys)
+        self.owner = owner
+        self.released = asyncio.Event()
+
+
+class Locks:
+    """The locks that are held. Belongs to one event loop."""
+
+    __slots__ = ("_by_key", "_with_prefixes")
+
+    def __init__(self) -> None:
+        self._by_key: dict[bytes, Lock] = {}
+        self._with_prefixes: list[Lock] = []
+
+    def __bool__(self) -> bool:
+        return bool(self._by_key or self._with_prefixes)
+
+    def blocker_of(self, wanted: Lock) -> Lock | None:
+        """Return a held lock that has a document in common with `wanted`."""
+        for key in self._by_key.keys() & wanted.keys:
+            return self._by_key[key]
+        if wanted.prefixes:
+            prefixes = tuple(wanted.prefixes)
+            for key, held in self._by_key.items():
+                if key.startswith(prefixes):
+                    return held
+        for held in self._with_prefixes:
+            held_prefixes = tuple(held.prefixes)
+            if any(name.startswith(held_prefixes) for name in (*wanted.keys, *wanted.prefixes)):
+                return held
+            if any(prefix.startswith(tuple(wanted.prefixes)) for prefix in held_prefixes):
+                return held
+        return None
+
+    async def wait_until_free(self, wanted: Lock, deadline: float) -> None:
+        """Return when no held lock is in the way. `deadline` is a time of the event loop. Raises ShardUnavailable."""
+        while (blocker := self.blocker_of(wanted)) is not None:
+            try:
+                async with asyncio.timeout_at(deadline):
+                    await blocker.released.wait()
+            except TimeoutError:
+                raise ShardUnavailable(
+                    "a document is locked by a batch over several shards, which waits for the decision of "
+                    f"node {blocker.owner}. Nothing was written."
+                ) from None
+
+    def take(self, lock: Lock) -> None:
+        """Hold a lock that nothing blocks."""
+        self._by_key.update(dict.fromkeys(lock.keys, lock))
+        if lock.prefixes:
+            self._with_prefixes.append(lock)
+
+    def release(self, lock: Lock) -> None:
+        for key in lock.keys:
+            if self._by_key.get(key) is lock:
+                del self._by_key[key]
+        if lock in self._with_prefixes:
+            self._with_prefixes.remove(lock)
+        lock.released.set()

@@ -1,0 +1,214 @@
+"""Drives a resharding from its copy to its switch. The cluster's leader does this, and any later leader takes over.
+
+The instances do the copying by themselves, as their records say (`server/parts/shard_feeds.py`). This watches them,
+and fences the sources when the targets are nearly current. If the targets then catch up in time, it switches the map.
+Otherwise it lifts the fence, and tries again later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from pynori.cluster.model import sharding
+from pynori.cluster.model.sharding import Shard, ShardMap, State
+from pynori.errors import PynoriError
+from pynori.orchestrator.shards import Instance, Shards, together
+
+FENCE_S: Final = 2.0  # for which requests may be held back
+LOOK_S: Final = 0.2  # between two looks at the copy
+FENCE_LOOK_S: Final = 0.005
+INDEX_WAIT_S: Final = 1.0  # within which the targets' indexes must catch up, before a fence is tried
+RETRY_S_MAX: Final = 60.0  # between two fences
+NEARLY_CURRENT_ETAGS: Final = 2_000  # that a link may be behind when the fence begins
+VECTOR_ENTRIES_MAX: Final = 200  # that a target inherits; the rest of the engine's 255 are for its own instances
+
+# Proposes a command of `cluster/commands/sharding.py` with its fields, and returns its raft index and result.
+Propose = Callable[..., Awaitable[tuple[int, Any]]]
+
+
+class Report(msgspec.Struct, frozen=True):
+    """What an instance of a group says about itself."""
+
+    instance_id: str
+    fence: int | None  # the raft index of the fence behind which its documents have stopped changing
+    vector: str
+    last_etag: int
+    fed: dict[str, int]  # by the name of each feed, the etag up to which its receiver has everything
+    feed_failures: dict[str, str]
+    document_count: int
+    size_bytes: int
+
+
+class NotReady(Exception):
+    """The targets cannot take over yet. The message says what they wait for."""
+
+
+class CannotFinish(Exception):
+    """The resharding has to be cancelled. The message says why."""
+
+
+def feed_name(shard: Shard, node: str) -> str:
+    """Return the name of the link that feeds the instance of a group on a node."""
+    return f"{shard.name} on {node}"
+
+
+def targets_of(shard_map: ShardMap, source: Shard) -> list[Shard]:
+    """Return the hidden groups that get some of a source's buckets."""
+    return [target for target in shard_map.targets if sharding.intersection(target.buckets, source.buckets)]
+
+
+async def report_of(shards: Shards, group: Shard, node: str) -> Report:
+    """Ask an instance for its report. Raises NotReady."""
+    try:
+        return msgspec.convert(await shards.network.send(Instance.of(group, node), "report", ()), Report)
+    except PynoriError as error:
+        raise NotReady(f"{group.title} on node {node} is unavailable: {error.message}") from error
+
+
+async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
+    """Raise NotReady unless a fence would probably be short."""
+    for source in shard_map.sources:
+        report = await report_of(shards, source, source.members[0])
+        _check_fed(shard_map, source, report, NEARLY_CURRENT_ETAGS)
+    for target in shard_map.targets:
+        if behind := [*target.topology["Promotables"], *target.topology["Rehabs"]]:
+            raise NotReady(f"{target.title} is being copied to node {', '.join(behind)}")
+    await together(_catch_up(shards, target, "", INDEX_WAIT_S) for target in shard_map.targets)
+
+
+def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
+    for target in targets_of(shard_map, source):
+        name = feed_name(target, target.members[0])
+        if report.fed.get(name, -1) < max(0, report.last_etag - slack_etags):
+            failure = report.feed_failures.get(name)
+            raise NotReady(f"{target.title} gets no documents: {failure}" if failure else "documents are being copied")
+
+
+async def _catch_up(shards: Shards, target: Shard, vector: str, wait_s: float) -> None:
+    """Have a target count a change vector as received, and wait for its indexes."""
+    try:
+        await shards.network.send(Instance.of(target, target.members[0]), "take over", (vector, wait_s))
+    except PynoriError as error:
+        raise NotReady(f"{target.title} is not ready: {error.message}") from error
+
+
+class Resharding:
+    """One resharding of one database, as the leader drives it."""
+
+    def __init__(self, shards: Shards, id: int, propose: Propose, now: Callable[[], str]) -> None:
+        self._shards = shards
+        self._id = id
+        self._propose = propose
+        self._now = now
+
+    def _map(self) -> ShardMap | None:
+        """Return the present map, or None if this resharding has ended."""
+        with suppress(PynoriError):
+            shard_map = self._shards.map
+            return shard_map if shard_map.resharding_id == self._id else None
+        return None
+
+    async def _command(self, name: str, **fields: Any) -> int:
+        index, _ = await self._propose(name, database=self._shards.database, id=self._id, **fields)
+        return index
+
+    async def run(self) -> None:
+        """Return when the resharding has ended."""
+        retry_s = FENCE_S
+        while (shard_map := self._map()) is not None:
+            pause_s = LOOK_S
+            with suppress(PynoriError, NotReady):
+                if await self._step(shard_map):
+                    pause_s, retry_s = retry_s, min(2 * retry_s, RETRY_S_MAX)
+            if self._map() is not None:
+                await asyncio.sleep(pause_s)
+
+    async def _step(self, shard_map: ShardMap) -> bool:
+        """Take the next step. Return whether that was a fence."""
+        try:
+            _check_whole(shard_map)
+            if any(source.state is State.FENCED for source in shard_map.sources):  # by an attempt that was cut short
+                await self._command("fence", is_fenced=False)
+                return False
+            await check_nearly_current(self._shards, shard_map)
+            await self._fence_and_switch()
+        except CannotFinish as error:
+            await self._command("cancel", at=self._now(), why=f"Failed: {error}")
+        return True
+
+    async def _fence_and_switch(self) -> None:
+        fence = await self._command("fence", is_fenced=True)
+        try:
+            async with asyncio.timeout(FENCE_S):
+                members = await self._hand_over(fence)
+            await self._command("switch", fence=fence, members=members, at=self._now())
+        except (TimeoutError, NotReady, PynoriError):
+            await self._command("fence", is_fenced=False)
+
+    async def _hand_over(self, fence: int) -> dict[str, list[str]]:
+        """Wait until the targets have everything. Return the Members of all groups for which that was found."""
+        while (shard_map := self._map()) is not None:
+            try:
+                reports = await together(self._final_reports(shard_map, source, fence) for source in shard_map.sources)
+            except NotReady:
+                await asyncio.sleep(FENCE_LOOK_S)
+                continue
+            by_source = {source.number: own for source, own in zip(shard_map.sources, reports, strict=True)}
+            vectors = [inherited_vector(shard_map, target, by_source) for target in shard_map.targets]
+            pairs = zip(shard_map.targets, vectors, strict=True)
+            await together(_catch_up(self._shards, target, vector, FENCE_S) for target, vector in pairs)
+            return {group.name: list(group.members) for group in (*shard_map.sources, *shard_map.targets)}
+        raise NotReady("the resharding has ended")
+
+    async def _final_reports(self, shard_map: ShardMap, source: Shard, fence: int) -> list[Report]:
+        """Return the reports of a source's Members, once all of their writes have reached the targets."""
+        others = await together(report_of(self._shards, source, node) for node in source.members[1:])
+        feeder = await report_of(self._shards, source, source.members[0])
+        if any(report.fence != fence for report in (feeder, *others)):
+            raise NotReady(f"{source.title} is finishing its writes")
+        received = _entries(feeder.vector)
+        if any(received.get(report.instance_id, ("", 0))[1] < report.last_etag for report in others):
+            raise NotReady(f"the members of {source.title} are exchanging their last writes")
+        _check_fed(shard_map, source, feeder, 0)
+        return [feeder, *others]
+
+
+def _check_whole(shard_map: ShardMap) -> None:
+    resharding = shard_map.resharding or {}
+    if (len(shard_map.sources), len(shard_map.targets)) != (len(resharding["Sources"]), len(resharding["Targets"])):
+        raise CannotFinish("one of its shards was lost with its last node")
+
+
+def inherited_vector(shard_map: ShardMap, target: Shard, reports: Mapping[int, Sequence[Report]]) -> str:
+    """Return a change vector that counts only versions that a target has, as far as they are in its buckets.
+
+    Only a source's own instances have made versions with their ids, so it alone decides about those entries. Any other
+    id may have versions in all sources, and counts as far as all of them have it. `reports` has the feeder's first.
+    """
+    sources = [source for source in shard_map.sources if sharding.intersection(source.buckets, target.buckets)]
+    vectors = [_entries(reports[source.number][0].vector) for source in sources]
+    inherited: dict[str, tuple[str, int]] = {}
+    for source, vector in zip(sources, vectors, strict=True):
+        own_ids = {report.instance_id for report in reports[source.number]}
+        for id, (tag, etag) in vector.items():
+            counted = etag if id in own_ids else min(other.get(id, ("", 0))[1] for other in vectors)
+            if counted > inherited.get(id, ("", 0))[1]:
+                inherited[id] = (tag, counted)
+    if len(inherited) > VECTOR_ENTRIES_MAX:
+        raise CannotFinish(f"the change vectors of {target.title} would have more than {VECTOR_ENTRIES_MAX} entries")
+    return ", ".join(f"{tag}:{etag}-{id}" for id, (tag, etag) in inherited.items())
+
+
+def _entries(vector: str) -> dict[str, tuple[str, int]]:
+    """Return the tag and the etag of each entry of a change vector, by its id."""
+    entries = {}
+    for entry in filter(None, vector.split(", ")):
+        tag, _, rest = entry.partition(":")
+        etag, _, id = rest.partition("-")
+        entries[id] = (tag, int(etag))
+    return entries

@@ -1,0 +1,157 @@
+"""Calls the shards of one database: chooses an instance, fails over to the next, and waits while a shard moves.
+
+Every node prefers the same instance of a shard, its first Member that can be reached. A client therefore reads its own
+writes through any node, as it does in an unsharded database while it stays with one node.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from pynori import limits
+from pynori.cluster.model.sharding import Shard, ShardMap
+from pynori.errors import (
+    DatabaseClosed,
+    DatabaseDisabled,
+    DatabaseDoesNotExist,
+    DatabaseNotRelevant,
+    NoLeader,
+    Overloaded,
+    ShardMoved,
+    ShardUnavailable,
+    Unavailable,
+    UnknownOutcome,
+)
+from pynori.runtime.net.calls import Items, NoResponse
+
+Result = TypeVar("Result")
+
+# Errors of an instance that the next one would raise too.
+_NO_FAILOVER = (ShardMoved, Overloaded, NoLeader, DatabaseDisabled)
+# Errors of an instance that is coming or going. One of the two nodes has yet to hear of a change of the cluster.
+_IN_TRANSITION = (DatabaseDoesNotExist, DatabaseNotRelevant, DatabaseClosed)
+
+
+class Instance(NamedTuple):
+    """One node's copy of a shard."""
+
+    node: str
+    name: str
+    group_id: str
+
+    @classmethod
+    def of(cls, shard: Shard, node: str) -> Instance:
+        return cls(node, shard.name, shard.group_id)
+
+
+class Network(Protocol):
+    """What the orchestrator needs of its node. A server has `server/sharding/network.py`, and a simulation its own."""
+
+    @property
+    def node_tag(self) -> str: ...
+
+    def map_of(self, database: str) -> ShardMap:
+        """Return the present map of a database. Raises ShardMoved if it is not sharded any more."""
+
+    def is_reachable(self, node: str) -> bool: ...
+
+    def send(
+        self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
+    ) -> Awaitable[Any]:
+        """Send a call. NoResponse means that it may have been carried out; any other Unavailable, that it was not."""
+
+    async def next_change(self) -> None:
+        """Return when the cluster's state has changed, or after a short time."""
+
+    async def is_gone(self, instance: Instance) -> bool:
+        """Return whether the cluster has certainly removed an instance."""
+
+
+class Shards:
+    """The shards of one database, as one node calls them. Belongs to one event loop."""
+
+    __slots__ = ("database", "network")
+
+    def __init__(self, network: Network, database: str) -> None:
+        self.network = network
+        self.database = database
+
+    @property
+    def map(self) -> ShardMap:
+        """The present map. Work that needs several shards reads it once."""
+        return self.network.map_of(self.database)
+
+    def nodes_of(self, shard: Shard) -> list[str]:
+        """Return the nodes of a shard's Members, in the order in which they are tried."""
+        return sorted(shard.members, key=lambda node: not self.network.is_reachable(node))
+
+    def preferred_node(self, shard: Shard) -> str:
+        """Return the first of `nodes_of`."""
+        return next(filter(self.network.is_reachable, shard.members), shard.members[0])
+
+    async def call(self, shard: Shard, name: str, *arguments: Any, writes: bool = False) -> Any:
+        """Call a shard, and return the result. See `reach`."""
+        _, result = await self.reach(shard, lambda instance: self.network.send(instance, name, arguments), writes)
+        return result
+
+    async def call_each(self, shards: Iterable[Shard], name: str, *arguments: Any) -> list[Any]:
+        """Make the same reading call to some shards at once, and return their results in order."""
+        return await together(self.call(shard, name, *arguments) for shard in shards)
+
+    async def reach(
+        self, shard: Shard, send: Callable[[Instance], Awaitable[Result]], writes: bool
+    ) -> tuple[Instance, Result]:
+        """Send something to the first instance of a shard that takes it, and return that instance and its result.
+
+        A call that `writes` is never sent again once it may have arrived, and raises UnknownOutcome then.
+        Raises ShardMoved if a newer map may help, and ShardUnavailable if no instance serves the shard.
+        """
+        failures: dict[str, Unavailable] = {}
+        for node in self.nodes_of(shard):
+            instance = Instance.of(shard, node)
+            try:
+                return instance, await send(instance)
+            except Unavailable as error:
+                if not may_fail_over(error, instance, writes):
+                    raise
+                failures[node] = error
+        reasons = "; ".join(f"node {node}: {error.message}" for node, error in failures.items())
+        is_in_transition = any(isinstance(error, _IN_TRANSITION) for error in failures.values())
+        raise (ShardMoved if is_in_transition else ShardUnavailable)(f"{shard.title} is unavailable ({reasons})")
+
+    async def retrying(self, work: Callable[[], Awaitable[Result]]) -> Result:
+        """Do some work, and again with the newer map for as long as it raises ShardMoved. Raises ShardUnavailable."""
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + limits.SHARD_MOVE_WAIT_MS_MAX / 1_000
+        while True:
+            try:
+                return await work()
+            except ShardMoved as error:
+                if loop.time() > deadline:
+                    raise ShardUnavailable(error.message) from error
+            await self.network.next_change()
+
+
+def may_fail_over(error: BaseException, instance: Instance, writes: bool) -> bool:
+    """Return whether a call may go to another instance after this error. Raises UnknownOutcome for a lost write."""
+    if writes and isinstance(error, NoResponse):
+        raise UnknownOutcome(
+            f"node {instance.node} did not respond for '{instance.name}' ({error}). The write may or may not be stored."
+        ) from error
+    return isinstance(error, Unavailable) and not isinstance(error, _NO_FAILOVER)
+
+
+async def together(calls: Iterable[Awaitable[Result]]) -> list[Result]:
+    """Wait for some calls at once. The first failure cancels the others, and is raised."""
+    pending = list(calls)
+    if len(pending) == 1:
+        return [await pending[0]]
+    futures = [asyncio.ensure_future(call) for call in pending]
+    try:
+        return await asyncio.gather(*futures)
+    except BaseException:
+        for future in futures:
+            future.cancel()
+        raise

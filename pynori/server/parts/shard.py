@@ -1,0 +1,136 @@
+"""The part of an open database that makes it an instance of a shard. In an unsharded database it does nothing."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Final
+
+from pynori_core.base import xxh3_64_of
+
+from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import ORIGINAL, SHARD, Shard, State
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.errors import DatabaseLoadFailure
+from pynori.orchestrator.instance import ShardInstance
+from pynori.orchestrator.shards import Network, Shards
+from pynori.parts.part import Part
+from pynori.runtime.problems import Problem
+from pynori.runtime.rand import Rand
+from pynori.runtime.scheduling.tasks import Tasks
+
+LOOK_S: Final = 0.25  # between two looks at the batches that a failure has interrupted
+# Positions with a hash of the buckets and of the group for which the files were made.
+BUCKETS_MARK: Final = "shard/buckets"
+GROUP_MARK: Final = "shard/group"
+RESHARDING: Final = "a resharding"  # the name under which tombstones are held
+
+
+@dataclass(frozen=True, slots=True)
+class ShardHost:
+    """What the shards on one node share."""
+
+    network: Network
+    rand: Rand
+
+
+class DatabaseShard(Part):
+    """Attaches a `ShardInstance` to the database for as long as its record is a shard's."""
+
+    def __init__(self, database: Database, record: Record, state: ClusterState, host: ShardHost | None) -> None:
+        self.instance: ShardInstance | None = None
+        self.request_count = 0  # of the requests for the whole database that are running here
+        self.on_look: Callable[[], None] = lambda: None
+        self._database = database
+        self._state = state
+        self._host = host
+        self._tasks = Tasks()
+        self._looking: asyncio.Task[None] | None = None
+        self.follow(record)
+
+    async def open(self) -> None:
+        """Refuse files that a deletion has kept, if they hold other documents than this shard's. Mark new ones."""
+        if self.instance is None or (shard := self.instance.shard).number == ORIGINAL:
+            return
+        database = self._database
+        marks = {BUCKETS_MARK: _mark(sharding.describe(shard.buckets)), GROUP_MARK: _mark(shard.group_id)}
+        stored = {name: database.position(name) for name in marks}
+        # A database that is created again takes over its old folders, as an unsharded one does. A target must be empty.
+        checked = list(marks) if shard.state is State.FILLING else [BUCKETS_MARK]
+        if any(stored[name] not in (0, marks[name]) for name in checked):
+            raise DatabaseLoadFailure(
+                f"the folder {database.directory} was left by a shard of a deleted database, and does not fit "
+                f"{shard.title}. Move it away, and restart the node."
+            )
+        if stored != marks:
+            batch = database.batch()
+            for name, mark in marks.items():
+                batch.set_position(name, mark)
+            await database.submit_here(batch)
+
+    def follow(self, record: Record) -> None:
+        if not sharding.is_shard(record):
+            self._detach()
+            return
+        shard = Shard.of(record)
+        if self.instance is None:
+            self._attach(shard)
+        assert self.instance is not None
+        self.instance.follow(shard, record[SHARD]["Since"])
+        self.instance.is_leaving = database_topology.is_retired(shard.topology, self._state.node_tag)
+        self._keep_tombstones(shard)
+
+    def _attach(self, shard: Shard) -> None:
+        assert self._host is not None, "a server gives all of its databases a host"
+        shards = Shards(self._host.network, sharding.plain_name(shard.name))
+        self.instance = self._database.neighbours = ShardInstance(self._database, shard, shards, self._host.rand)
+        self._looking = self._tasks.start(f"batches of {shard.name}", self._look(self.instance))
+
+    def _detach(self) -> None:
+        """A conversion was cancelled. The writes that wait at the fence go to this database."""
+        if self.instance is not None and self._looking is not None:
+            self.instance.end_sharding()
+            self._looking.cancel()
+            self._database.tombstones.release(RESHARDING)
+            self.instance = self._database.neighbours = None
+
+    def _keep_tombstones(self, shard: Shard) -> None:
+        """Keep all tombstones while documents may still come from another group, or go to one.
+
+        Another instance may take over a copy and start it from the beginning, and a retired one may return much later.
+        """
+        shard_map = self._state.sharded.maps.get(shard.name.lower())
+        others = () if shard_map is None else (group for group in shard_map.groups if not group.is_current)
+        if any(sharding.intersection(group.buckets, shard.buckets) for group in others):
+            self._database.tombstones.hold(RESHARDING, 0)
+        else:
+            self._database.tombstones.release(RESHARDING)
+
+    async def _look(self, instance: ShardInstance) -> None:
+        while True:
+            await asyncio.sleep(LOOK_S)
+            await instance.look()
+            self.on_look()
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether no batch over several shards needs this instance any more."""
+        return self.instance is None or self.instance.is_settled
+
+    def problems(self) -> list[Problem]:
+        return [] if self.instance is None else self.instance.intents.problems()
+
+    def is_busy(self) -> bool:
+        return self.instance is not None
+
+    async def close(self) -> None:
+        await self._tasks.cancel()
+        if self.instance is not None:
+            await self.instance.close()
+
+
+def _mark(text: str) -> int:
+    return xxh3_64_of(text.encode()) or 1

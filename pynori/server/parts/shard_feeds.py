@@ -1,0 +1,52 @@
+"""The replication links over which a shard's documents reach the groups that replace it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.sharding import Shard, ShardMap, State
+from pynori.orchestrator.resharding import feed_name, targets_of
+from pynori.replication.outgoing import Destination
+
+
+def feeds(shard_map: ShardMap, name: str, node: str, urls: Mapping[str, str]) -> list[Destination]:
+    """Return where the instance of the group `name` on a node sends its documents.
+
+    During the copy, the first Member of each source feeds the first Member of each target, whose own group spreads
+    them. After the switch, every instance of a retired group feeds every complete instance of its successors. That
+    brings them the writes of an instance that was cut off, and proves that it may be deleted.
+    """
+    own = shard_map.group(name)
+    if own is None:
+        return []
+    if own.state is State.RETIRED:
+        receivers = [
+            (shard, tag)
+            for shard in successors(shard_map, own)
+            for tag in database_topology.complete_copies(shard.topology)
+        ]
+        return [_destination(shard, tag, urls, 0) for shard, tag in receivers]
+    if shard_map.resharding is None or own not in shard_map.sources or own.members[0] != node:
+        return []
+    link_count = sum(len(targets_of(shard_map, source)) for source in shard_map.sources)
+    rate = shard_map.resharding["BytesPerSecond"]
+    rate_of_link = max(1, rate // link_count) if rate and link_count else 0
+    return [_destination(target, target.members[0], urls, rate_of_link) for target in targets_of(shard_map, own)]
+
+
+def successors(shard_map: ShardMap, retired: Shard) -> list[Shard]:
+    """Return the shards that hold the buckets of a retired group now."""
+    return [shard for shard in shard_map.shards if sharding.intersection(shard.buckets, retired.buckets)]
+
+
+def _destination(shard: Shard, node: str, urls: Mapping[str, str], bytes_per_second: int) -> Destination:
+    return Destination(
+        feed_name(shard, node),
+        shard.name,
+        (urls.get(node, ""),),
+        is_internal=False,
+        successor=shard.group_id,
+        buckets=sharding.bitmap(shard.buckets),
+        bytes_per_second=bytes_per_second,
+    )

@@ -1,0 +1,118 @@
+"""Runs the calls that shards and orchestrators make on the instances of this node.
+
+A call has a name, and a handler that gets the open database and the arguments. A handler returns a value that
+MessagePack can carry, an awaitable for one, or `Streamed`. A call from this node gets the same values as one from
+another node would, so that no handler works only on a single server.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import AsyncIterator, Callable, Sequence
+from enum import Enum
+from typing import Any, NamedTuple
+
+from pynori.errors import DatabaseClosed, DatabaseLoadFailure, DatabaseNotRelevant, InvalidArgument, ShardMoved
+from pynori.orchestrator.instance import ShardInstance
+from pynori.runtime.net.calls import Items, Streamed, close_items, decode, encode
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.databases.open_databases import OpenDatabases
+
+Handler = Callable[..., Any]
+
+
+class Needs(Enum):
+    """What an instance must be to take a call."""
+
+    SERVING = "it serves its buckets now"
+    OPEN = "it is open, whatever the state of its group, and even while it is being removed from the group"
+
+
+class _Registered(NamedTuple):
+    handler: Handler
+    needs: Needs
+    takes_input: bool
+
+
+class ShardCalls:
+    """The handlers of one node. Belongs to one event loop."""
+
+    def __init__(self, databases: OpenDatabases) -> None:
+        self._databases = databases
+        self._handlers: dict[str, _Registered] = {}
+        for name, method, needs in _CALLS_OF_INSTANCES:
+            self.register(name, _of_instance(method), needs)
+
+    def register(self, name: str, handler: Handler, needs: Needs = Needs.SERVING, takes_input: bool = False) -> None:
+        """Add a call. With `takes_input`, the handler gets the caller's stream, or None, after the open database."""
+        self._handlers[name] = _Registered(handler, needs, takes_input)
+
+    def find(self, name: str, group_id: str, needs: Needs = Needs.SERVING) -> OpenDatabase:
+        """Return this node's instance of a group. Raises an Unavailable, after which nothing has happened."""
+        databases = self._databases
+        try:
+            opened = databases.find(name) if needs is Needs.SERVING else databases.find_for_siblings(name)
+        except DatabaseLoadFailure as error:
+            if databases.look_up(name.lower()) == (None, None):  # it is being opened or closed
+                raise DatabaseClosed(error.message) from error
+            raise
+        if opened.group_id != group_id:
+            raise DatabaseNotRelevant(f"'{name}' on this node belongs to another database of that name")
+        if opened.shard.instance is None:
+            raise ShardMoved(f"database '{name}' is not sharded on this node")
+        if needs is Needs.SERVING:
+            opened.shard.instance.admit()
+        return opened
+
+    def serve_peer(self, name: str, addressed: Sequence[Any], input: Items | None) -> Any:
+        """Run a call that another node has sent. `addressed` has the name and id of the group, and the arguments."""
+        group_name, group_id, arguments = addressed
+        if name not in self._handlers:
+            raise InvalidArgument(f"this server has no call '{name[:40]}' for shards")
+        handler, needs, takes_input = self._handlers[name]
+        opened = self.find(group_name, group_id, needs)
+        return handler(opened, input, *arguments) if takes_input else handler(opened, *arguments)
+
+    async def serve_here(
+        self, group_name: str, group_id: str, name: str, arguments: Sequence[Any], input: Items | None
+    ) -> Any:
+        """Run a call of this node."""
+        result = self.serve_peer(name, (group_name, group_id, _as_sent(arguments)), input)
+        if inspect.isawaitable(result):
+            result = await result
+        if type(result) is Streamed:
+            return Streamed(_as_sent(result.value), _SentItems(result.items))
+        return _as_sent(result)
+
+
+def _as_sent(value: Any) -> Any:
+    return decode(encode(value))
+
+
+class _SentItems(AsyncIterator[Any]):
+    def __init__(self, items: Items) -> None:
+        self._items = items
+
+    async def __anext__(self) -> Any:
+        return _as_sent(await anext(self._items))
+
+    async def aclose(self) -> None:
+        await close_items(self._items)
+
+
+def _of_instance(method: Handler) -> Handler:
+    return lambda opened, *arguments: method(opened.shard.instance, *arguments)
+
+
+_CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
+    ("write", ShardInstance.serve_write, Needs.SERVING),
+    ("prepare", ShardInstance.serve_prepare, Needs.SERVING),
+    ("apply", ShardInstance.serve_apply, Needs.OPEN),
+    ("abort", ShardInstance.serve_abort, Needs.OPEN),
+    ("decision", ShardInstance.serve_decision, Needs.OPEN),
+    ("receipt", ShardInstance.serve_receipt, Needs.OPEN),
+    ("chunk", ShardInstance.serve_chunk, Needs.OPEN),
+    ("fetch", ShardInstance.serve_fetch, Needs.SERVING),
+    ("question", ShardInstance.serve_question, Needs.SERVING),
+    ("has prefix", ShardInstance.serve_has_prefix, Needs.SERVING),
+)

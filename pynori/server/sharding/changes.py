@@ -1,0 +1,293 @@
+"""What operators change about sharded databases: they create and delete them, add shards, and start reshardings."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.commands import levels
+from pynori.cluster.model import database_topology, records, sharding, topology
+from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import ALL_BUCKETS, BUCKET_COUNT, Buckets, Shard, ShardMap
+from pynori.cluster.state import ClusterState
+from pynori.errors import (
+    AlreadyExists,
+    DatabaseLoadFailure,
+    InvalidArgument,
+    LimitExceeded,
+    NamedDatabaseDoesNotExist,
+    NotSupportedInSharding,
+    OperationFailed,
+)
+from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.rand import Rand, base64_id
+from pynori.server.databases.databases import CreatedDatabase, Databases
+from pynori.server.sharding.definitions import check_shardable
+
+Wanted = tuple[Buckets, Sequence[str]]  # the buckets of a new group, and the nodes that a client has named for it
+
+
+class ShardChanges:
+    """The changes that one node proposes. Belongs to one event loop."""
+
+    def __init__(self, databases: Databases, state: ClusterState, clock: Clock, rand: Rand) -> None:
+        self._databases = databases
+        self._state = state
+        self._clock = clock
+        self._rand = rand
+
+    # ------------------------------------------------------------ whole databases
+
+    async def create(self, given: Record, replication_factor: int) -> CreatedDatabase:
+        """Create a database from a record with `Sharding`, as RavenDB takes it. Raises AlreadyExists."""
+        asked = given["Sharding"]
+        record = await self._databases.checked({**given, "Sharding": None, "Topology": None})
+        name = record["DatabaseName"]
+        self._state.records.check_creation()
+        await self._state.found()
+        await self._require_upgrade()
+        if self._state.records.has(name) or self._state.sharded.get(name):
+            raise AlreadyExists(f"Database '{name}' already exists!")
+        numbers, wanted, is_dynamic = _asked_shards(asked)
+        factors = [topology.get("ReplicationFactor") or 0 for topology in asked["Shards"].values() if topology]
+        ids = (base64_id(self._rand), base64_id(self._rand))
+        complete = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
+        check_shardable(complete)
+        groups = await self._groups(complete, max(replication_factor, *factors, 1), wanted, ())
+        numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
+        index, _ = await self._state.sharded.propose("create", record=complete, groups=numbered)
+        await self._until_served(name)
+        return CreatedDatabase(index, name, shown_topology(self._state.sharded.find(name)))
+
+    async def _until_served(self, name: str) -> None:
+        """Wait for the instances of a new database. If one on this node cannot be opened, delete the database again."""
+        shards = self._state.sharded.find(name).shards
+        for shard in shards:
+            await self._databases.until_made(shard.name)
+            _, failure = self._databases.look_up(shard.name.lower())
+            if failure is not None:
+                await self._state.sharded.propose("delete", name=name, hard=False, spared=[], keeps_permissions=True)
+                raise DatabaseLoadFailure(f"{shard.title} cannot be opened: {failure}")
+        if not self._state.sharded.find(name).is_disabled:
+            await self._databases.made_elsewhere(*(shard.name for shard in shards))
+
+    async def add_shard(self, name: str, replication_factor: int, nodes: Sequence[str], replaces_lost: bool) -> Shard:
+        """Add an empty shard, which has no buckets or, with `replaces_lost`, those of lost shards."""
+        shard_map = await self._map(name)
+        if replaces_lost and not shard_map.lost:
+            raise OperationFailed(f"database '{shard_map.name}' has lost no shard")
+        record = self._state.records.shared(shard_map.record_name)
+        wanted = [(shard_map.lost if replaces_lost else (), nodes)]
+        factor = replication_factor or record["Topology"]["ReplicationFactor"]
+        (group,) = await self._groups(record, factor, wanted, shard_map.shards)
+        _, number = await self._state.sharded.propose("add_shard", database=name, group=group)
+        shard = self._state.sharded.find(name).numbered(number)
+        await self._databases.until_made(shard.name)
+        await self._databases.made_elsewhere(shard.name)
+        return shard
+
+    # ------------------------------------------------------------ reshardings; each returns its id
+
+    async def reshard(self, name: str, shard_count: int, bytes_per_second: int, replication_factor: int = 0) -> int:
+        """Divide all buckets evenly among new shards. An unsharded database is converted."""
+        await self._databases.catch_up(name)
+        _check_count(shard_count)
+        if (shard_map := self._state.sharded.get(name)) is not None:
+            sources = list(shard_map.all_shards())
+        else:
+            sources = [self._as_only_shard(name)]
+        wanted = [(buckets, ()) for buckets in sharding.divide(ALL_BUCKETS, shard_count)]
+        reason = f"into {shard_count} shards"
+        return await self._begin(name, sources, wanted, bytes_per_second, reason, replication_factor)
+
+    async def split(
+        self, name: str, number: int, parts: Sequence[Buckets] | int, bytes_per_second: int, why: str
+    ) -> int:
+        """Replace a shard by several, which get these buckets or, for a number, equal parts."""
+        source = (await self._map(name)).numbered(number)
+        if isinstance(parts, int):
+            _check_count(parts)
+            parts = sharding.divide(source.buckets, parts)
+        return await self._begin(name, [source], [(buckets, ()) for buckets in parts], bytes_per_second, why)
+
+    async def merge(self, name: str, numbers: Sequence[int], bytes_per_second: int) -> int:
+        """Replace some shards by one."""
+        shard_map = await self._map(name)
+        sources = [shard_map.numbered(number) for number in dict.fromkeys(numbers)]
+        if len(sources) < 2:
+            raise InvalidArgument("a merge needs at least two shards")
+        wanted = [(sharding.union(source.buckets for source in sources), ())]
+        reason = f"a merge of the shards {', '.join(str(source.number) for source in sources)}"
+        return await self._begin(name, sources, wanted, bytes_per_second, reason)
+
+    async def move_buckets(self, name: str, buckets: Buckets, to_number: int, bytes_per_second: int) -> int:
+        """Give some buckets to a shard. It and those that lose buckets are replaced by new ones on the same nodes."""
+        shard_map = await self._map(name)
+        receiver = shard_map.numbered(to_number)
+        losers = [
+            shard
+            for shard in shard_map.all_shards()
+            if shard != receiver and sharding.intersection(shard.buckets, buckets)
+        ]
+        if not losers:
+            raise OperationFailed(f"{receiver.title} already holds the buckets {sharding.describe(buckets)}")
+        wanted = [(sharding.difference(shard.buckets, buckets), shard.members) for shard in losers]
+        wanted.append((sharding.union([receiver.buckets, buckets]), receiver.members))
+        reason = f"a move of the buckets {sharding.describe(buckets)} to shard {to_number}"
+        return await self._begin(name, [*losers, receiver], wanted, bytes_per_second, reason)
+
+    async def cancel(self, name: str) -> None:
+        """End the resharding that is under way, and delete what it has copied."""
+        shard_map = await self._map(name)
+        at = wire_time(self._clock.now())
+        await self._state.sharded.propose(
+            "cancel", database=name, id=_under_way(shard_map)["Id"], at=at, why="Cancelled"
+        )
+
+    async def set_rate(self, name: str, bytes_per_second: int) -> None:
+        """Change the rate limit of the resharding that is under way. 0 means none."""
+        shard_map = await self._map(name)
+        id = _under_way(shard_map)["Id"]
+
+        def change(record: Record) -> None:
+            resharding = record[sharding.SHARDED_DATABASE]["Resharding"]
+            if resharding is not None and resharding["Id"] == id:
+                resharding["BytesPerSecond"] = bytes_per_second
+
+        await self._state.records.update(shard_map.record_name, change)
+
+    async def _begin(
+        self,
+        name: str,
+        sources: Sequence[Shard],
+        wanted: Sequence[Wanted],
+        bytes_per_second: int,
+        reason: str,
+        replication_factor: int = 0,
+    ) -> int:
+        await self._require_upgrade()
+        record = self._state.records.shared(sources[0].name)
+        if record["Disabled"] or record.get(records.RESTORING_ON):
+            raise OperationFailed(f"database '{name}' is disabled or being restored, so it cannot be resharded")
+        shard_map = self._state.sharded.get(name)
+        staying = [] if shard_map is None else [shard for shard in shard_map.shards if shard not in sources]
+        factor = replication_factor or max(source.topology["ReplicationFactor"] for source in sources)
+        index, _ = await self._state.sharded.propose(
+            "begin",
+            database=name,
+            sources=[source.group_id for source in sources],
+            targets=await self._groups(record, factor, wanted, staying),
+            bytes_per_second=bytes_per_second,
+            at=wire_time(self._clock.now()),
+            reason=reason,
+        )
+        return index
+
+    # ------------------------------------------------------------ their parts
+
+    async def _map(self, name: str) -> ShardMap:
+        await self._databases.catch_up(name)
+        return self._state.sharded.find(name)
+
+    def _as_only_shard(self, name: str) -> Shard:
+        """Describe an unsharded database as the source of its conversion. Raises why it cannot be converted."""
+        record = None if sharding.SEPARATOR in name else self._state.records.get(name)
+        if record is None:
+            raise NamedDatabaseDoesNotExist(name)
+        check_shardable(record)
+        group_id = records.group_id(record)
+        state = sharding.State.SERVING
+        return Shard(record["DatabaseName"], sharding.ORIGINAL, group_id, ALL_BUCKETS, state, record["Topology"])
+
+    async def _require_upgrade(self) -> None:
+        if not await self._state.supports(levels.LEVEL):
+            raise OperationFailed("sharding needs version 0.3.0 or later on every node, and all of them must respond")
+
+    async def _groups(
+        self, record: Mapping[str, Any], factor: int, wanted: Sequence[Wanted], staying: Sequence[Shard]
+    ) -> list[dict[str, Any]]:
+        """Return new groups as the cluster's commands take them. The nodes of an encrypted database get its key."""
+        factor = min(factor, len(topology.nodes(self._state.topology)))
+        placed = self._state.sharded.place(factor, [named for _, named in wanted], staying)
+        if records.is_encrypted(record):
+            database_topology.check_stays(record["Topology"])
+            name, keys = sharding.plain_name(record["DatabaseName"]), self._databases.keys
+            survey = await keys.survey(name)
+            holders = [tag for tag, check in survey.items() if check][:1]
+            await keys.supply(name, sorted({*holders, *(tag for members in placed for tag in members)}), survey)
+        return [
+            {"Buckets": buckets, "Members": members, "Id": base64_id(self._rand)}
+            for (buckets, _), members in zip(wanted, placed, strict=True)
+        ]
+
+
+def shown_topology(shard_map: ShardMap) -> dict[str, Any]:
+    """Return the topology that clients see of a sharded database: the nodes that orchestrate its requests."""
+    like = (shard_map.shards or shard_map.groups)[0].topology
+    ids = (shard_map.id, like["ClusterTransactionIdBase64"])
+    shown = database_topology.new(shard_map.nodes(), ids, like["DynamicNodesDistribution"])
+    return {**shown, "Stamp": {**like["Stamp"], "Index": shard_map.topology_index}}
+
+
+def _under_way(shard_map: ShardMap) -> Mapping[str, Any]:
+    if shard_map.resharding is None:
+        raise OperationFailed(f"database '{shard_map.name}' is not being resharded")
+    return shard_map.resharding
+
+
+def _check_count(shard_count: int) -> None:
+    if not 1 <= shard_count <= limits.DATABASE_SHARDS_MAX:
+        raise LimitExceeded(
+            f"a database can have 1 to {limits.DATABASE_SHARDS_MAX} shards (DATABASE_SHARDS_MAX), got {shard_count}"
+        )
+
+
+# ---------------------------------------------------------------- RavenDB's form of a new sharded database
+
+
+def asks_for_shards(record: Mapping[str, Any]) -> bool:
+    asked = record.get("Sharding")
+    return isinstance(asked, dict) and bool(asked.get("Shards"))
+
+
+def _asked_shards(asked: Mapping[str, Any]) -> tuple[list[int], list[Wanted], bool]:
+    """Return the numbers of the shards in a `Sharding`, their buckets and nodes, and whether instances are replaced."""
+    if asked.get("Prefixed"):
+        raise NotSupportedInSharding("sharding by prefix is not supported. Use '$' in ids to keep documents together.")
+    shards = asked["Shards"]
+    is_table = isinstance(shards, dict) and all(isinstance(value, dict | None) for value in shards.values())
+    if not is_table or not all(key.isascii() and key.isdecimal() and len(key) <= 6 for key in shards):
+        raise InvalidArgument("'Shards' of 'Sharding' must be an object with a topology under the number of each shard")
+    _check_count(len(shards))
+    topologies = {int(key): value or {} for key, value in shards.items()}
+    if len(topologies) != len(shards):
+        raise InvalidArgument("'Shards' of 'Sharding' must name each number once")
+    if not all(type(given.get("ReplicationFactor") or 0) is int for given in topologies.values()):
+        raise InvalidArgument("'ReplicationFactor' of a shard must be an integer")
+    numbers = sorted(topologies)
+    if asked.get("BucketRanges"):
+        parts = _asked_buckets(asked["BucketRanges"], numbers)
+    else:
+        parts = sharding.divide(ALL_BUCKETS, len(numbers))
+    wanted = [
+        (part, database_topology.named_members(topologies[number])) for number, part in zip(numbers, parts, strict=True)
+    ]
+    return numbers, list(wanted), any(given.get("DynamicNodesDistribution") for given in topologies.values())
+
+
+def _asked_buckets(ranges: Any, numbers: Sequence[int]) -> list[Buckets]:
+    try:
+        starts = [entry["BucketRangeStart"] for entry in ranges]
+        owners = [entry["ShardNumber"] for entry in ranges]
+    except (TypeError, KeyError):
+        starts, owners = [], []
+    are_numbers = all(type(value) is int for value in (*starts, *owners))
+    is_ascending = are_numbers and starts[:1] == [0] and starts == sorted(set(starts)) and starts[-1] < BUCKET_COUNT
+    if not is_ascending or not set(owners) <= set(numbers):
+        raise InvalidArgument(
+            f"'BucketRanges' must have ascending 'BucketRangeStart' from 0 to below {BUCKET_COUNT}, "
+            "each with the 'ShardNumber' of a shard"
+        )
+    spans = list(zip(owners, starts, [*starts[1:], BUCKET_COUNT], strict=True))
+    return [sharding.union([[(start, end) for owner, start, end in spans if owner == number]]) for number in numbers]

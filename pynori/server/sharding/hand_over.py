@@ -1,0 +1,65 @@
+"""An instance's side of a resharding: its reports, the take-over of a target, and the end of a retired instance."""
+
+from __future__ import annotations
+
+from pynori_core.documents import EMPTY_FRAME, add_frame
+
+from pynori.cluster.model.sharding import ShardMap, State
+from pynori.cluster.state import ClusterState
+from pynori.errors import OperationFailed, with_our_errors
+from pynori.orchestrator.resharding import Report
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.shard_feeds import feeds
+
+BARRIER = "shard/barrier"  # a position that is written to wait for the writes before it
+
+
+async def report(opened: OpenDatabase) -> Report:
+    """Return the report of an instance. Behind a fence, it comes after all writes that were on their way."""
+    database, instance = opened.database, opened.shard.instance
+    assert instance is not None
+    if (fence := instance.fence) is not None:
+        await opened.transactions.catch_up()
+        barrier = database.batch()
+        barrier.set_position(BARRIER, fence)
+        await database.submit_here(barrier)
+    links = [link for link in opened.replication.outgoing if link.destination.successor]
+    vector = database.change_vector  # before the etag, so that it counts nothing beyond that
+    return Report(
+        instance_id=database.id,
+        fence=fence if instance.fence == fence else None,
+        vector=vector,
+        last_etag=database.last_etag,
+        fed={link.destination.name: link.accepted for link in links if link.confirmed_at is not None},
+        feed_failures={link.destination.name: link.failure for link in links if link.failure},
+        document_count=database.document_count(),
+        size_bytes=database.size_bytes(),
+    )
+
+
+async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:
+    """Count a change vector as received in a target, and wait for its indexes. Raises TimeoutExpired."""
+    database, instance = opened.database, opened.shard.instance
+    if instance is None or instance.shard.state is not State.FILLING:
+        raise OperationFailed(f"'{opened.name}' is not being filled")
+    if vector:
+        batch = database.batch()
+        with_our_errors(add_frame)(batch, EMPTY_FRAME, vector)
+        await database.apply_batch(batch)
+    await opened.indexes.reconcile()
+    await opened.indexes.wait_for_save(database.last_etag, None, (), wait_s)
+
+
+async def release_if_done(opened: OpenDatabase, shard_map: ShardMap, state: ClusterState) -> None:
+    """Have the cluster delete a retired instance, once nobody uses it and its successors have everything."""
+    await opened.transactions.catch_up()
+    database = opened.database
+    vector = database.change_vector
+    is_in_use = opened.shard.request_count or opened.operations.running() or database.statistics().readers
+    if is_in_use or not opened.shard.is_settled or database.queue_count():
+        return
+    accepted = {link.destination: link.accepted for link in opened.replication.outgoing if link.confirmed_at}
+    wanted = feeds(shard_map, opened.name, state.node_tag, state.node_urls(state.url))
+    if shard_map.lost or any(accepted.get(destination, -1) < database.last_etag for destination in wanted):
+        return
+    await state.sharded.propose("release", name=opened.name, group=opened.group_id, node=state.node_tag, covered=vector)

@@ -1,0 +1,147 @@
+"""Carries calls to the instances of shards: on this node directly, and to others over one channel for each node."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model import topology
+from pynori.cluster.model.sharding import ShardMap
+from pynori.cluster.state import ClusterState
+from pynori.errors import InvalidArgument, NodesNotReachable, PynoriError, ShardMoved
+from pynori.orchestrator.shards import Instance
+from pynori.runtime.net.calls import Items, Peer
+from pynori.runtime.net.channel import Channel, ChannelClosed, connect
+from pynori.runtime.net.sockets import only_nodes
+
+OPERATION: Final = "shards"
+VERSION: Final = 1
+RETRY_S: Final = 0.02  # the longest pause of a request that waits for a shard to move
+AWAY_DIAL_S: Final = 1.0  # for which a node is dialled that the cluster's own channel does not reach
+
+# Runs a call on this node, from the name and id of a group, the call's name, its arguments and its input stream.
+Serve = Callable[[str, str, str, Sequence[Any], Items | None], Awaitable[Any]]
+
+
+class ShardNetwork:
+    """The `Network` of a server. Belongs to one event loop."""
+
+    def __init__(self, state: ClusterState, serve: Serve, serve_peer: Callable[[str, list[Any], Items | None], Any]):
+        self._state = state
+        self._serve = serve
+        self._serve_peer = serve_peer
+        self._peers: dict[str, Peer] = {}  # that this node has dialled, by tag
+        self._dialling: dict[str, asyncio.Task[Peer]] = {}
+        self._accepted: set[Peer] = set()
+        self._changed = asyncio.Event()
+        self._is_closed = False
+        state.listen(self._state_changed)
+
+    @property
+    def node_tag(self) -> str:
+        return self._state.node_tag
+
+    def map_of(self, database: str) -> ShardMap:
+        if (shard_map := self._state.sharded.maps.get(database.lower())) is None:
+            raise ShardMoved(f"database '{database}' is not sharded any more")
+        return shard_map
+
+    def is_reachable(self, node: str) -> bool:
+        if node == self._state.node_tag:
+            return True
+        known = topology.nodes(self._state.topology).get(node)
+        return known is not None and self._state.is_connected(known["id"])
+
+    def send(
+        self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
+    ) -> Awaitable[Any]:
+        if instance.node == self._state.node_tag:
+            return self._serve(instance.name, instance.group_id, name, arguments, input)
+        addressed = (instance.name, instance.group_id, arguments)
+        if (peer := self._peers.get(instance.node)) is not None:
+            return peer.call(name, addressed, input)
+        return self._dial_and_call(instance.node, name, addressed, input)
+
+    async def next_change(self) -> None:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(RETRY_S):
+                await self._changed.wait()
+
+    async def is_gone(self, instance: Instance) -> bool:
+        records = self._state.records
+
+        def is_there() -> bool:
+            has_group = records.has(instance.name) and records.group_id(instance.name) == instance.group_id
+            return has_group and instance.node in records.instances(instance.name)
+
+        if is_there():
+            return False
+        try:
+            await self._state.driver.read_barrier()  # this node may not have heard of the instance yet
+        except PynoriError:
+            return False
+        return not is_there()
+
+    def _state_changed(self, changed: Changed) -> None:
+        if self._state.sharded.maps and any(table == "records" for table, _ in changed):
+            self._changed.set()
+            self._changed = asyncio.Event()
+
+    # ---- connections
+
+    async def _dial_and_call(self, node: str, name: str, arguments: Sequence[Any], input: Items | None) -> Any:
+        if node not in self._dialling:
+            self._dialling[node] = dialling = asyncio.create_task(self._dial(node))
+            dialling.add_done_callback(partial(self._dialled, node))
+        try:
+            async with asyncio.timeout(None if self.is_reachable(node) else AWAY_DIAL_S):
+                peer = await asyncio.shield(self._dialling[node])
+        except TimeoutError:
+            raise NodesNotReachable("it does not respond") from None
+        return await peer.call(name, arguments, input)
+
+    async def _dial(self, node: str) -> Peer:
+        url = self._state.node_urls("").get(node)
+        if not url or self._is_closed:
+            raise NodesNotReachable("the server is stopping" if self._is_closed else "its address is not known")
+        peer = Peer(self._serve_peer, partial(self._forget, node))
+        hello = {"version": VERSION, "cluster": self._state.topology_id, "node": node}
+        try:
+            peer.channel = await connect(url, OPERATION, hello, peer.receive, peer.lose, only_nodes(self._state.tls))
+        except ChannelClosed as error:
+            raise NodesNotReachable(error.message) from None
+        if not peer.channel.is_open:
+            raise NodesNotReachable("it has closed the connection")
+        self._peers[node] = peer
+        return peer
+
+    def _dialled(self, node: str, dialling: asyncio.Task[Peer]) -> None:
+        del self._dialling[node]
+        if not dialling.cancelled():
+            dialling.exception()  # those who still wait get it
+
+    def _forget(self, node: str, peer: Peer) -> None:
+        if self._peers.get(node) is peer:
+            del self._peers[node]
+
+    def accept(self, hello: dict[str, Any]) -> Channel:
+        """Return the channel on which another node calls this one. Raises InvalidArgument."""
+        if hello.get("version") != VERSION:
+            raise InvalidArgument(f"calls to shards must have version {VERSION}, got {hello.get('version')}")
+        if (hello.get("cluster"), hello.get("node")) != (self._state.topology_id, self._state.node_tag):
+            raise InvalidArgument("the caller means another node")
+        if self._is_closed:
+            raise NodesNotReachable("the server is stopping")
+        peer = Peer(self._serve_peer, self._accepted.discard)
+        peer.channel = Channel(peer.receive, peer.lose, partial(self._accepted.add, peer))
+        return peer.channel
+
+    async def close(self) -> None:
+        self._is_closed = True
+        if self._dialling:
+            await asyncio.wait(self._dialling.values())
+        await asyncio.gather(*(peer.close() for peer in [*self._peers.values(), *self._accepted]))

@@ -1,0 +1,123 @@
+"""The service of sharded databases: it serves the calls of other shards, and keeps reshardings moving."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import Final
+
+from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model import sharding
+from pynori.cluster.model.sharding import State
+from pynori.cluster.state import ClusterState
+from pynori.errors import PynoriError
+from pynori.orchestrator.resharding import Resharding
+from pynori.orchestrator.shards import Shards
+from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.rand import Rand
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.base.operations import Operations
+from pynori.server.base.service import Service
+from pynori.server.databases.databases import Databases
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.parts.shard import ShardHost
+from pynori.server.sharding import hand_over
+from pynori.server.sharding.calls import Needs, ShardCalls
+from pynori.server.sharding.changes import ShardChanges
+from pynori.server.sharding.network import ShardNetwork
+
+LOOK_S: Final = 0.25
+# For which a retired instance stays at least. Clients may still ask it for the outcome of a write.
+RETIRED_S_MIN: Final = 3.0
+PAST_OPERATIONS_MAX: Final = 64  # deleted instances whose operations can still be looked up
+
+
+class ShardingService(Service):
+    """The sharded databases, as one node serves them. Belongs to one event loop."""
+
+    def __init__(self, databases: Databases, state: ClusterState, clock: Clock, rand: Rand) -> None:
+        self.calls = ShardCalls(databases)
+        self.calls.register("report", hand_over.report, Needs.OPEN)
+        self.calls.register("take over", hand_over.take_over, Needs.OPEN)
+        self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer)
+        self.changes = ShardChanges(databases, state, clock, rand)
+        self._databases = databases
+        self._state = state
+        self._clock = clock
+        self._tasks = Tasks()
+        self._driven: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding
+        self._retired_at: dict[str, float] = {}  # by the id of the group
+        self._past_operations: deque[tuple[str, Operations]] = deque(maxlen=PAST_OPERATIONS_MAX)
+        databases.shard_host = ShardHost(self.network, rand)
+        state.listen(self._state_changed)
+
+    def shards(self, database: str) -> Shards:
+        return Shards(self.network, sharding.plain_name(database))
+
+    def local_instances(self, database: str) -> Iterator[OpenDatabase]:
+        """Yield this node's open instances of a sharded database's groups, in any state."""
+        shard_map = self._state.sharded.maps.get(database.lower())
+        for group in () if shard_map is None else shard_map.groups:
+            if (opened := self._databases.look_up(group.name.lower())[0]) is not None:
+                yield opened
+
+    def operations_with(self, database: str, id: int) -> Operations | None:
+        """Return the list that has an operation of a sharded database on this node, if one does."""
+        shard_map = self._state.sharded.maps.get(database.lower())
+        lists = [opened.operations for opened in self.local_instances(database)]
+        lists += [past for database_id, past in self._past_operations if shard_map and database_id == shard_map.id]
+        return next((operations for operations in lists if operations.owner(id) is not None), None)
+
+    def _state_changed(self, changed: Changed) -> None:
+        """The links and the tombstones of an instance also depend on the records of the other groups."""
+        maps = self._state.sharded.maps
+        keys = {key for table, key in changed if table == "records"} if maps else ()
+        for database in set(map(sharding.plain_name, keys)):
+            for opened in self.local_instances(database):
+                if opened.name.lower() not in keys:
+                    opened.follow_other_groups()
+
+    async def run(self) -> None:
+        try:
+            while True:
+                await asyncio.sleep(LOOK_S)
+                self._drive_reshardings()
+                await self._release_retired()
+        finally:
+            await self._tasks.cancel()
+
+    def _drive_reshardings(self) -> None:
+        maps = self._state.sharded.all() if self._state.driver.is_leader else []
+        wanted = {shard_map.resharding["Id"]: shard_map.name for shard_map in maps if shard_map.resharding}
+        for id in [id for id, task in self._driven.items() if id not in wanted or task.done()]:
+            self._driven.pop(id).cancel()
+        for id in wanted.keys() - self._driven.keys():
+            resharding = Resharding(self.shards(wanted[id]), id, self._state.sharded.propose, self._now)
+            self._driven[id] = self._tasks.start(f"resharding of {wanted[id]}", resharding.run())
+
+    def _now(self) -> str:
+        return wire_time(self._clock.now())
+
+    async def _release_retired(self) -> None:
+        now = asyncio.get_running_loop().time()
+        retired = [
+            opened
+            for shard_map in self._state.sharded.all()
+            for opened in self.local_instances(shard_map.name)
+            if opened.shard.instance is not None and opened.shard.instance.shard.state is State.RETIRED
+        ]
+        self._retired_at = {opened.group_id: self._retired_at.get(opened.group_id, now) for opened in retired}
+        for opened in retired:
+            shard_map = self._state.sharded.maps.get(opened.name.lower())
+            if shard_map is None or now - self._retired_at[opened.group_id] < RETIRED_S_MIN:
+                continue
+            if (shard_map.id, opened.operations) not in self._past_operations:
+                self._past_operations.append((shard_map.id, opened.operations))
+            with suppress(PynoriError, OSError):  # the next look tries again
+                await hand_over.release_if_done(opened, shard_map, self._state)
+
+    async def close(self) -> None:
+        """Close the connections to other nodes. The databases have finished their batches by now."""
+        await self.network.close()

@@ -1,0 +1,91 @@
+"""Describes a sharded database for people: its shards with their sizes and nodes, and its resharding."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, Final
+
+from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import Shard, ShardMap
+from pynori.orchestrator.resharding import NotReady, Report, check_nearly_current, feed_name, report_of, targets_of
+from pynori.orchestrator.shards import Shards
+from pynori.server.sharding.changes import shown_topology
+
+REPORT_S_MAX: Final = 3.0
+
+
+async def describe(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
+    """Return the state of all groups. One that is down is listed with the reason."""
+    groups = await asyncio.gather(*(_describe_group(shards, group) for group in shard_map.groups))
+    return {
+        "DatabaseName": shard_map.name,
+        "Shards": groups,
+        "LostBuckets": shard_map.lost,
+        "Resharding": shard_map.resharding and {**shard_map.resharding, **await progress(shards, shard_map)},
+        "LastResharding": shard_map.settings["LastResharding"],
+    }
+
+
+async def _describe_group(shards: Shards, group: Shard) -> dict[str, Any]:
+    described = {
+        "Number": group.number,
+        "Name": group.name,
+        "State": group.state.value,
+        "Buckets": group.buckets,
+        **{role: group.topology[role] for role in database_topology.ROLES},
+        "Moves": database_topology.moves(group.topology),
+    }
+    try:
+        report = await _report(shards, group, shards.preferred_node(group))
+    except NotReady as error:
+        return {**described, "DocumentCount": None, "SizeInBytes": None, "Error": str(error)}
+    return {**described, "DocumentCount": report.document_count, "SizeInBytes": report.size_bytes, "Error": None}
+
+
+async def _report(shards: Shards, group: Shard, node: str) -> Report:
+    try:
+        async with asyncio.timeout(REPORT_S_MAX):
+            return await report_of(shards, group, node)
+    except TimeoutError:
+        raise NotReady(f"{group.title} on node {node} does not respond") from None
+
+
+async def progress(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
+    """Return how many etags of the sources the targets have received, of how many, and what the switch waits for."""
+    processed = total = 0
+    try:
+        for source in shard_map.sources:
+            report = await _report(shards, source, source.members[0])
+            for target in targets_of(shard_map, source):
+                processed += report.fed.get(feed_name(target, target.members[0]), 0)
+                total += report.last_etag
+        async with asyncio.timeout(REPORT_S_MAX):
+            await check_nearly_current(shards, shard_map)
+        waiting_for = "the switch"
+    except NotReady as error:
+        waiting_for = str(error)
+    except TimeoutError:
+        waiting_for = "a node that does not respond"
+    return {"Processed": processed, "Total": total, "WaitingFor": waiting_for}
+
+
+def shown_record(shard_map: ShardMap, record: Record) -> Record:
+    """Return the record that clients read of a sharded database, in RavenDB's form. `record` is that of any shard."""
+    topology = shown_topology(shard_map)
+    ranges = sorted((start, shard.number) for shard in shard_map.shards for start, _ in shard.buckets)
+    shown = {
+        "Shards": {str(shard.number): shard.topology for shard in shard_map.shards},
+        "Orchestrator": {"Topology": topology},
+        "BucketRanges": [{"BucketRangeStart": start, "ShardNumber": number} for start, number in ranges],
+        "Prefixed": [],
+        "BucketMigrations": {},
+        "MigrationCutOffIndex": 0,
+        "DatabaseId": shard_map.id,
+    }
+    return {
+        **sharding.without_sharding(record),
+        "DatabaseName": shard_map.name,
+        "Topology": topology,
+        "Sharding": shown,
+    }
