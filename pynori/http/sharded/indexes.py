@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pynori.http.sharded.rules import Rules, refused
+from pynori.http.sharded.rules import ANY_SHARD, DEFINITION, Rules, refused
 from pynori.server.server import Server
 
 _NOT_YET = refused("does not support this request")
@@ -13,28 +13,28 @@ def register(server: Server) -> None:
 
 
 RULES: Rules = {
-    "PUT /admin/indexes": _NOT_YET,
-    "POST /admin/indexes/disable": _NOT_YET,
-    "POST /admin/indexes/enable": _NOT_YET,
+    "PUT /admin/indexes": DEFINITION,
+    "POST /admin/indexes/disable": DEFINITION,
+    "POST /admin/indexes/enable": DEFINITION,
     "POST /admin/indexes/start": _NOT_YET,
     "POST /admin/indexes/stop": _NOT_YET,
-    "DELETE /indexes": _NOT_YET,
-    "GET /indexes": _NOT_YET,
-    "PUT /indexes": _NOT_YET,
+    "DELETE /indexes": DEFINITION,
+    "GET /indexes": ANY_SHARD,
+    "PUT /indexes": DEFINITION,
     "RESET /indexes": _NOT_YET,
-    "GET /indexes/c-sharp-index-definition": _NOT_YET,
+    "GET /indexes/c-sharp-index-definition": ANY_SHARD,
     "DELETE /indexes/errors": _NOT_YET,
     "GET /indexes/errors": _NOT_YET,
     "GET /indexes/fields": _NOT_YET,
-    "POST /indexes/has-changed": _NOT_YET,
-    "GET /indexes/history": _NOT_YET,
+    "POST /indexes/has-changed": ANY_SHARD,
+    "GET /indexes/history": ANY_SHARD,
     "GET /indexes/performance": _NOT_YET,
     "GET /indexes/progress": _NOT_YET,
     "GET /indexes/reduce-tree": _NOT_YET,
     "POST /indexes/replace": _NOT_YET,
     "GET /indexes/rolling": _NOT_YET,
-    "POST /indexes/set-lock": _NOT_YET,
-    "POST /indexes/set-priority": _NOT_YET,
+    "POST /indexes/set-lock": DEFINITION,
+    "POST /indexes/set-priority": DEFINITION,
     "GET /indexes/staleness": _NOT_YET,
     "GET /indexes/stats": _NOT_YET,
     "GET /indexes/status": _NOT_YET,
