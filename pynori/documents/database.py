@@ -447,6 +447,11 @@ class Database:
         neighbours = self.neighbours
         return None if neighbours is None else BlockingReads(neighbours, self._loop)
 
+    def holds(self, id: str) -> bool:
+        """Return whether an id belongs here, and not to another shard."""
+        neighbours = self.neighbours
+        return neighbours is None or neighbours.holds(id)
+
     async def fetch(self, id: str) -> StoredDocument | ForeignDocument | None:
         """Return a document like `get`, also one that another shard holds."""
         if self.neighbours is None or self.neighbours.holds(id):

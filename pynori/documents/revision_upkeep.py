@@ -6,7 +6,7 @@ Each goes in steps of one transaction, between which other writes pass. A step i
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -159,6 +159,13 @@ async def revert_documents(
     expected: the change vectors that documents must have now, or "" for one that must not exist.
     keeps_current: each document is first kept as a revision, unless it is one.
     """
+    await write_revert(database, partial(plan_revert, database, change_vectors, expected, keeps_current))
+
+
+async def plan_revert(
+    database: Database, change_vectors: Mapping[str, str], expected: Mapping[str, str] | None, keeps_current: bool
+) -> Batch:
+    """Return the batch of `revert_documents`."""
 
     def plan(snapshot: DocumentSnapshot) -> Batch:
         batch = Batch()
@@ -176,10 +183,14 @@ async def revert_documents(
             _add_revert(batch, snapshot, id, revision)
         return batch
 
-    # A plan holds for the versions that it has read, so it is made again when another write has come between.
+    return await _read(database, plan)
+
+
+async def write_revert(database: Database, plan: Callable[[], Awaitable[Batch]]) -> None:
+    """A plan holds for the versions that it has read, so it is made again when another write has come between."""
     for _ in range(limits.PREPARE_TRIES_MAX):
         with suppress(ConcurrencyError):
-            await database.submit(await _read(database, plan))
+            await database.submit(await plan())
             return
     raise ConcurrencyError(
         f"a document was changed by other writers PREPARE_TRIES_MAX ({limits.PREPARE_TRIES_MAX}) times "

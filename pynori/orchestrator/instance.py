@@ -8,7 +8,7 @@ meets a fence waits, and then goes to the shards that have replaced this one.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Coroutine, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -38,6 +38,7 @@ Result = TypeVar("Result")
 # A fence that the cluster has not ended by then ends by itself, so that a shard does not need the majority to serve.
 FENCE_S_MAX: Final = 10.0
 FETCH_SIZE_BYTES: Final = 8 * limits.MIB  # after so many, the result of a fetch ends and the caller asks for the rest
+FETCH_IDS_MAX: Final = 1_024
 CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the database closes
 
 
@@ -127,8 +128,13 @@ class ShardInstance:
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
         task = self._loop.create_task(work)
         self._work.add(task)
-        task.add_done_callback(self._work.discard)
+        task.add_done_callback(self._end_work)
         return asyncio.shield(task)
+
+    def _end_work(self, task: asyncio.Task[Any]) -> None:
+        self._work.discard(task)
+        if not task.cancelled():
+            task.exception()  # its caller gets it, or has gone
 
     # ---- writes
 
@@ -188,7 +194,7 @@ class ShardInstance:
         return partial(_is_among, self._buckets)
 
     async def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
-        return await self.shards.retrying(partial(fetch, self.shards, ids, has_json))
+        return [document async for document in fetched_in_order(self.shards, ids, has_json)]
 
     async def ask(self, id: str, question: str) -> bytes:
         result: bytes = await self.shards.retrying(
@@ -267,23 +273,37 @@ class ShardInstance:
         return bool(self._database.conflict_count) or has_prefix(self._database, prefix)  # a listing omits conflicts
 
 
-async def fetch(shards: Shards, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
-    """Return the document of each id from the shard that holds it. Raises ShardMoved, ShardUnavailable."""
+async def fetched_in_order(shards: Shards, ids: Sequence[str], has_json: bool = True) -> AsyncGenerator[Fetched, None]:
+    """Yield the document of each id from the shard that holds it. Raises ShardUnavailable.
+
+    All shards are asked at once, for a bounded number of ids. Of large documents, a shard gives only the first.
+    """
+    for start in range(0, len(ids), FETCH_IDS_MAX):
+        wanted = ids[start : start + FETCH_IDS_MAX]
+        documents: dict[int, Fetched] = {}  # by position in `wanted`
+        for position in range(len(wanted)):
+            if position not in documents:
+                await shards.retrying(partial(_fetch_from, shards, wanted, position, documents, has_json))
+            yield documents.pop(position)
+
+
+async def _fetch_from(
+    shards: Shards, ids: Sequence[str], first: int, documents: dict[int, Fetched], has_json: bool
+) -> None:
+    """Add documents from the position `first` on. Of the other shards, only those with none waiting are asked."""
     shard_map = shards.map
-    by_shard: dict[int, tuple[Shard, list[str]]] = {}
-    for id in dict.fromkeys(ids):
-        shard = shard_map.shard_of(id)
-        by_shard.setdefault(shard.number, (shard, []))[1].append(id)
-    documents: dict[str, Fetched] = {}
+    owners = {position: shard_map.shard_of(ids[position]) for position in range(first, len(ids))}
+    waiting = {owners[position].number for position in documents} - {owners[first].number}
+    by_shard: dict[int, list[int]] = {}
+    for position, owner in owners.items():
+        if position not in documents and owner.number not in waiting:
+            by_shard.setdefault(owner.number, []).append(position)
 
-    async def fetch_from(shard: Shard, wanted: list[str]) -> None:
-        while wanted:
-            fetched = msgspec.convert(await shards.call(shard, "fetch", wanted, has_json), list[Fetched])
-            documents.update(zip(wanted, fetched, strict=False))
-            wanted = wanted[len(fetched) :]
+    async def fetch(positions: list[int]) -> None:
+        result = await shards.call(owners[positions[0]], "fetch", [ids[position] for position in positions], has_json)
+        documents.update(zip(positions, msgspec.convert(result, list[Fetched]), strict=False))
 
-    await together(fetch_from(shard, wanted) for shard, wanted in by_shard.values())
-    return [documents[id] for id in ids]
+    await together(map(fetch, by_shard.values()))
 
 
 async def _received(sent_part: Any) -> tuple[Part, Batch]:

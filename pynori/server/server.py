@@ -331,6 +331,7 @@ class Server:
         self.tcp_url = tcp_url
         self.state.announced(self.url)
         self.nodes.announced()
+        self.sharding.announced()
         if self.data_directory is not None:
             self.data_directory.write_run_file(
                 {"pid": os.getpid(), "url": self.url, "tcp_url": tcp_url, "version": pynori.__version__}

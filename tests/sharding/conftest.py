@@ -2,7 +2,9 @@
 
 import pytest
 
-from tests.sharding.databases import Pair, running_cluster
+pytest.register_assert_rewrite("tests.sharding.databases")
+
+from tests.sharding.databases import Pair, running_cluster  # noqa: E402
 
 
 @pytest.fixture(scope="session")

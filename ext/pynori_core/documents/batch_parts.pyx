@@ -11,13 +11,24 @@ cdef extern from "pynori_patch.h":
         COMMAND_NATIVE_PATCH "PYN_COMMAND_PATCH"
 
 
+cdef enum:
+    REVISION_RULES = 1                 # the first byte of the command that configures revisions
+
+
+cdef inline bint extends_document(const Command* command) noexcept nogil:
+    cdef uint8_t kind = (<const ExtensionOrder*>command.body).kind
+    if kind == ITEM_REVISION and command.header.body_size > sizeof(ExtensionOrder):
+        return command.body[sizeof(ExtensionOrder)] != REVISION_RULES
+    return belongs_to_document(kind)
+
+
 cdef int command_bucket(const Command* command) noexcept nogil:
     cdef const CommandHeader* header = command.header
     if header.kind == COMMAND_DELETE_PREFIX:
         return BUCKET_ALL
     if header.kind == COMMAND_POSITION or header.id_size == 0:
         return BUCKET_LOCAL
-    if header.kind == COMMAND_EXTEND and not belongs_to_document((<const ExtensionOrder*>command.body).kind):
+    if header.kind == COMMAND_EXTEND and not extends_document(command):
         return BUCKET_LOCAL
     if not header.make_id:
         return <int>key_bucket(command.key, header.key_size)

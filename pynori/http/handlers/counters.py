@@ -82,7 +82,7 @@ def read_only_response(database: Database, sent: CounterBatch) -> Response | Non
     wanted = []
     for document in sent.documents:
         names = names_to_get(document)
-        if not names:
+        if not names or not database.holds(document.document_id):
             return None
         wanted.append((document.document_id, names))
     lists = []
@@ -156,7 +156,8 @@ def check_listings(database: Database, documents: Sequence[DocumentOperations]) 
             id = each.document_id
             made[key(id)] += sum(operation.type in ("Increment", "Put") for operation in each.operations)
             if listings := each.listing_count():
-                count += listings * (snapshot.extension_count(Kind.COUNTER, id) + made[key(id)])
+                stored_count = snapshot.extension_count(Kind.COUNTER, id) if database.holds(id) else 0
+                count += listings * (stored_count + made[key(id)])
                 check_included(count)
 
 

@@ -79,19 +79,27 @@ def get(request: Request) -> Reply:
 
 def post(request: Request) -> Reply:
     """Return documents by id, for more ids than a URL can hold."""
+    return load(request, request.open_database().database, posted_ids(request))
+
+
+def posted_ids(request: Request) -> list[str]:
     ids = request.json_object().get("Ids")
     if not isinstance(ids, list) or not all(id is None or isinstance(id, str) for id in ids):
         raise InvalidArgument("the body must have 'Ids', a list of strings")
-    return load(request, request.open_database().database, [id or "" for id in ids])  # no document has the id ""
+    return [id or "" for id in ids]  # no document has the id ""
+
+
+def check_load(ids: Sequence[str], includes: Sequence[str]) -> None:
+    if len(ids) > DOCUMENTS_PER_REQUEST_MAX:
+        raise LimitExceeded(f"the request names more ids than DOCUMENTS_PER_REQUEST_MAX ({DOCUMENTS_PER_REQUEST_MAX})")
+    if len(includes) > INCLUDES_MAX:
+        raise LimitExceeded(f"the request names more include paths than INCLUDES_MAX ({INCLUDES_MAX})")
 
 
 def load(request: Request, database: Database, ids: list[str], is_fetched: bool = False) -> Reply:
     query = request.query
     includes = query.get("include") or []
-    if len(ids) > DOCUMENTS_PER_REQUEST_MAX:
-        raise LimitExceeded(f"the request names more ids than DOCUMENTS_PER_REQUEST_MAX ({DOCUMENTS_PER_REQUEST_MAX})")
-    if len(includes) > INCLUDES_MAX:
-        raise LimitExceeded(f"the request names more include paths than INCLUDES_MAX ({INCLUDES_MAX})")
+    check_load(ids, includes)
     metadata_only = request.flag("metadataonly") if "metadataonly" in query else False
     if len(ids) > LOOP_ITEMS_MAX or ("txmode" in query and has_orphaned_guards(request, ids)):
         return load_large(request, database, ids)

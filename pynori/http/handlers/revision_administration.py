@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from pynori_core.documents import StreamItem
 
@@ -73,18 +73,26 @@ async def delete(request: Request) -> Response:
     return json_response({"TotalDeletes": total})
 
 
-async def revert_documents(request: Request) -> Response:
-    """Give documents the content of one of their revisions, in one transaction."""
+class Reverts(NamedTuple):
+    """The arguments of `revision_upkeep.revert_documents`."""
+
+    change_vectors: dict[str, str]
+    expected: dict[str, str] | None
+    keeps_current: bool
+
+
+def reverts_of(request: Request) -> Reverts:
     vectors = FieldType(dict[str, str], "an object of strings")
     given = typed(request.json_object(), IdToChangeVector=vectors, ExpectedChangeVectors=vectors, KeepCurrent=SWITCH)
     if not given.get("IdToChangeVector"):
         raise InvalidArgument("'IdToChangeVector' must name a revision for at least one id")
-    await revision_upkeep.revert_documents(
-        request.open_database().database,
-        given["IdToChangeVector"],
-        expected=given.get("ExpectedChangeVectors"),
-        keeps_current=bool(given.get("KeepCurrent")),
-    )
+    return Reverts(given["IdToChangeVector"], given.get("ExpectedChangeVectors"), bool(given.get("KeepCurrent")))
+
+
+async def revert_documents(request: Request) -> Response:
+    """Give documents the content of one of their revisions, in one transaction."""
+    reverts = reverts_of(request)
+    await revision_upkeep.revert_documents(request.open_database().database, *reverts)
     return Response(200)
 
 

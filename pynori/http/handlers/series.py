@@ -129,12 +129,13 @@ def answer(request: Request, pieces: Callable[[DocumentSnapshot], Iterator[bytes
 
     def read() -> Iterator[bytes]:
         try:
-            with closing(database.snapshot()) as snapshot:
+            with closing(database.wide_snapshot()) as snapshot:
                 yield from pieces(snapshot)
         except EngineError as error:
             raise from_engine(error) from error
 
-    made = StreamResponse(made_in_thread(read())) if database.cold_reads.are_likely else at_once(read())
+    may_wait = database.cold_reads.are_likely or (database.neighbours is not None and request.flag("includetags"))
+    made = StreamResponse(made_in_thread(read())) if may_wait else at_once(read())
     return tagged(request, made.body) if isinstance(made, Response) else long_answer(request, made)
 
 

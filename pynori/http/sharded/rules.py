@@ -11,6 +11,7 @@ import msgspec
 
 from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError
 from pynori.http.core.response import Answer, Reply, Response, json_response, settle
+from pynori.http.core.shapes import size_shape
 from pynori.http.sharded.orchestrator import Orchestrator, Rule, ShardedHandler
 
 Rules = dict[str, Rule]  # by the method and what follows the database's name in the path: "GET /docs"
@@ -44,6 +45,17 @@ def each(merge: Callable[[Sequence[Any]], Any]) -> Rule:
         return json_response(merge(bodies)) if bodies else responses[0]
 
     return Rule(handler, "each shard")
+
+
+def summed(parts: Sequence[Any]) -> Any:
+    """Join JSON values of one shape: numbers are added, and objects joined by name. Otherwise the first stays."""
+    first = parts[0]
+    if isinstance(first, dict):
+        if "SizeInBytes" in first and "HumaneSize" in first:
+            return size_shape(sum(part["SizeInBytes"] for part in parts))
+        names = dict.fromkeys(name for part in parts for name in part)
+        return {name: summed([part[name] for part in parts if name in part]) for name in names}
+    return sum(part or 0 for part in parts) if type(first) in (int, float) else first
 
 
 def refused(reason: str) -> Rule:

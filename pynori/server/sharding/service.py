@@ -70,6 +70,12 @@ class ShardingService(Service):
         lists += [past for database_id, past in self._past_operations if shard_map and database_id == shard_map.id]
         return next((operations for operations in lists if operations.owner(id) is not None), None)
 
+    def announced(self) -> None:
+        """This node knows its address now, at which its instances feed each other."""
+        for shard_map in self._state.sharded.all():
+            for opened in self.local_instances(shard_map.name):
+                opened.follow_other_groups()
+
     def _state_changed(self, changed: Changed) -> None:
         """The links and the tombstones of an instance also depend on the records of the other groups."""
         maps = self._state.sharded.maps

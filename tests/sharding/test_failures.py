@@ -1,0 +1,43 @@
+"""Sharded databases while nodes are killed."""
+
+import pytest
+
+from tests.sharding.databases import Refused, put
+from tests.sharding.transfers import Transfers
+from tests.waiting import wait_until
+
+
+def wait_until_whole(transfers, db):
+    wait_until(lambda: not transfers.faults(db), ignore=(Refused,))
+
+
+def test_a_shard_that_is_down_is_named_and_the_others_serve(own_cluster):
+    db = own_cluster.create(3)
+    ids = [db.id_in(shard) for shard in range(3)]
+    db.store({id: {"Count": 0} for id in ids})
+    own_cluster.nodes[2].kill()
+
+    db.store({id: {"Count": 1} for id in ids[:2]})
+    with pytest.raises(Refused, match=f"shard 2 of database '{db.name}' is unavailable"):
+        db.load(ids[2])
+    with pytest.raises(Refused, match=f"shard 2 of database '{db.name}' is unavailable"):
+        db.save(*(put(id, {"Count": 2}) for id in ids))
+    assert [bool(shard["Error"]) for shard in db.status()["Shards"]] == [False, False, True]
+
+    own_cluster.nodes[2].start()
+    wait_until(lambda: db.load(ids[2]), ignore=(Refused,))
+    assert [db.load(id)["Count"] for id in ids] == [1, 1, 0]
+
+
+def test_batches_stay_whole_when_nodes_are_killed_during_a_split(own_cluster):
+    db = own_cluster.create(3)
+    with Transfers([db.through(node) for node in own_cluster.nodes]) as transfers:
+        db.server.ask("POST", "/admin/resharding/split", name=db.name, shard=1)
+        for node in own_cluster.nodes:
+            node.kill()
+            node.start()
+            transfers.wait_for_more()
+        wait_until(lambda: db.status()["LastResharding"], ignore=(Refused,))
+        transfers.wait_for_more()
+    assert db.status()["LastResharding"]["Outcome"] == "Completed"
+    wait_until_whole(transfers, db)
