@@ -15,6 +15,7 @@ from pynori import limits
 from pynori.api.options import Options
 from pynori.client.http import with_query
 from pynori.client.node import Call, NoAnswer, Node
+from pynori.client.shards import ListedShard
 from pynori.errors import (
     CODE_FIELD,
     Conflict,
@@ -42,6 +43,7 @@ class Topology(msgspec.Struct, rename="pascal"):
 
     nodes: list[Instance]
     etag: int
+    shards: list[ListedShard] = []
 
 
 def read_addresses(texts: Sequence[str]) -> tuple[list[Address], str]:
@@ -138,7 +140,7 @@ class Discovery:
         return self._ask_within(node, min(self._options.timeout_ms, limits.NODE_CONNECT_MS))
 
     def _ask_within(self, node: Node, timeout_ms: int) -> Topology:
-        reply = node.send(Call("GET", with_query("/topology", name=self._name)), timeout_ms)
+        reply = node.send(Call("GET", with_query("/topology", name=self._name, shards="true")), timeout_ms)
         if "database-missing" in reply.fields:
             raise DatabaseDoesNotExist(self._name)
         if reply.status in _NOT_ALLOWED and (self.tls is not None or CODE_FIELD.lower() in reply.fields):
@@ -148,6 +150,8 @@ class Discovery:
             if self.tls is not None:  # no answer leads away from TLS
                 for each in topology.nodes:
                     each.url = str(Address.parse(each.url).secure())
+                for shard in topology.shards:
+                    shard.url = str(Address.parse(shard.url).secure())
             addresses = [Address.parse(each.url) for each in topology.nodes]
         except (ValueError, msgspec.DecodeError):
             raise NoAnswer(f"{node.url} returned no topology: {reply.error()}", False) from None

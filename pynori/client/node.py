@@ -40,6 +40,7 @@ class Call:
     more_ms: int = 0  # how much longer than the client's timeout the response may take
     streams: bool = False
     tells_ticket: bool = False  # the response has the node's ticket, if the node takes request ids
+    document_id: str = ""  # of a sharded database, the node that has this document is tried first
 
 
 @dataclass(slots=True)

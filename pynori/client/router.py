@@ -3,6 +3,8 @@
 Requests go to the first node of the topology that has not failed, or reads are balanced. Nodes that are known to have
 this client's writes come first: so it reads them, and is never in conflict with itself while such a node answers. While
 a node has failed, or reads are balanced, a thread probes the nodes.
+
+In a sharded database all nodes use the same instance of a shard, so none is behind, and reads are not balanced.
 """
 
 from __future__ import annotations
@@ -18,8 +20,9 @@ from pynori import limits
 from pynori.api.options import Options, ReadBalance
 from pynori.api.tracing import trace_fields
 from pynori.client.discovery import Discovery, Topology, not_reachable
-from pynori.client.http import database_path
+from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
+from pynori.client.shards import Shard, ShardTable
 from pynori.documents.wire import TICKET_FIELD, Counts, counts_of, covers, merged
 from pynori.errors import DatabaseClosed, DatabaseDisabled, DatabaseDoesNotExist, Forbidden, Overloaded, PynoriError
 from pynori.runtime.clock import SystemClock
@@ -37,6 +40,7 @@ class Router:
 
     def __init__(self, given: list[Address], name: str, options: Options) -> None:
         self.nodes: list[Node] = []
+        self._shards: ShardTable | None = None
         self._name = name
         self._statistics = Call("GET", database_path(name, "/stats"), tells_ticket=True)
         self.options = options
@@ -68,6 +72,7 @@ class Router:
         is_balanced: bool = False,
         is_once: bool = False,
         fields: Mapping[str, str] | None = None,
+        document_id: str = "",
     ) -> tuple[Reply, Node]:
         """Try the nodes in order, and return the first successful response with its node.
 
@@ -75,11 +80,13 @@ class Router:
 
         call: the request, or what makes it for a node.
         is_once: the call must not reach a second node after one may have carried it out.
+        document_id: as that of a Call, for one that is yet to be made.
         Raises: the server's error; NodesNotReachable; NoAnswer for such a call.
         """
         reasons: list[str] = []
         refusal: PynoriError | None = None
-        for node in self._candidates(is_balanced):
+        shard = self.shard_of(call.document_id if isinstance(call, Call) else document_id)
+        for node in self._candidates(is_balanced, shard):
             self.check_open()
             try:
                 reply = self.exchange(node, call if isinstance(call, Call) else call(node), fields or {})
@@ -110,7 +117,7 @@ class Router:
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
         if reply.status < 300 and call.tells_ticket:
-            node.ticket = reply.fields.get(TICKET_FIELD.lower(), "")
+            (self.shard_of(call.document_id) or node).ticket = reply.fields.get(TICKET_FIELD.lower(), "")
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):  # the next answer says it again
             if "refresh-topology" in reply.fields or reply.status == 410:
                 topology = self._discovery.ask(node)
@@ -129,6 +136,8 @@ class Router:
                 nodes.append(known.get(str(address)) or Node(address, self._discovery.tls))
                 nodes[-1].is_member = listed_node.server_role == "Member"
             self.nodes, self._topology_etag = nodes, topology.etag
+            by_url = {listed.url: node for listed, node in zip(topology.nodes, nodes, strict=True)}
+            self._shards = ShardTable(topology.shards, by_url) if topology.shards else None
 
     def _configure(self, node: Node) -> None:
         reply = node.send(Call("GET", database_path(self._name, "/configuration/client")), self.options.timeout_ms)
@@ -145,11 +154,19 @@ class Router:
     def preferred(self) -> Node:
         return min(self.nodes, key=lambda node: node.has_failed)
 
-    def _candidates(self, is_balanced: bool) -> Iterator[Node]:
+    def shard_of(self, id: str) -> Shard | None:
+        """Return the shard that holds a document, if the database is sharded."""
+        shards = self._shards
+        return shards.shard_of(id) if shards is not None and id else None
+
+    def _candidates(self, is_balanced: bool, shard: Shard | None) -> Iterator[Node]:
         """Yield each node once, best first, including those that a new topology adds meanwhile."""
         self._used_ms = _now_ms()
         self._return_to_preferred()
         tried: set[str] = set()
+        if shard is not None and shard.node is not None and not shard.node.has_failed:
+            tried.add(shard.node.url)
+            yield shard.node
         for is_last_round in (False, True):
             while node := next((each for each in self._order(is_balanced) if each.url not in tried), None):
                 tried.add(node.url)
@@ -175,7 +192,8 @@ class Router:
         if len(self.nodes) == 1:
             return self.nodes
         with self._lock:
-            behind = {node for node in self.nodes if not covers(node.has, self._written)}
+            written = self._written if self._shards is None else {}
+            behind = {node for node in self.nodes if not covers(node.has, written)}
             order = sorted(self.nodes, key=lambda node: (node.has_failed, node in behind))
             if self._needs_probes() and (self._prober is None or not self._prober.is_alive()):
                 with contextlib.suppress(RuntimeError):  # the program ends
@@ -198,22 +216,27 @@ class Router:
 
     def known_versions(self) -> Counts:
         """A vector that covers most versions that exist now, and none that is written later. Raises: as `send`."""
-        if _now_ms() >= self._existing_due_ms:
+        if _now_ms() >= self._existing_due_ms and self._shards is None:  # a write must not depend on all shards
             self._existing = _counts_in(self.send(self._statistics)[0])
             self._existing_due_ms = _now_ms() + limits.KNOWN_VECTOR_AGE_MS_MAX
         return merged(self._existing, self._written)
 
-    def ticket_of(self, node: Node) -> str:
+    def ticket_of(self, node: Node, document_id: str = "") -> str:
         """Return the prefix for a node's request ids, asking the node if necessary; "" if it takes no request ids.
+
+        In a sharded database the prefix is that of the document's shard, through whichever node.
 
         Raises NoAnswer with `was_sent` false, because the write itself has not been sent.
         """
-        if node.ticket is None:
+        shard = self.shard_of(document_id)
+        issuer = shard or node
+        if issuer.ticket is None:
+            path = database_path(self._name, "/stats", {"shardNumber": shard and shard.number})
             try:
-                self.exchange(node, self._statistics, {})
+                self.exchange(node, Call("GET", path, tells_ticket=True, document_id=document_id), {})
             except NoAnswer as error:
                 raise NoAnswer(str(error), was_sent=False) from error
-        return node.ticket or ""
+        return (self.shard_of(document_id) or node).ticket or ""
 
     # ---- probes
 
@@ -232,14 +255,21 @@ class Router:
         began_ms = _now_ms()
         timeout_ms = min(self.options.timeout_ms, limits.NODE_CONNECT_MS)
         try:
-            reply = node.send(self._statistics, timeout_ms)
-            has = _counts_in(reply)
+            has = self._ask_vector(node, timeout_ms)
         except (NoAnswer, KeyError, msgspec.DecodeError):
             node.has_failed = True
             return
         node.answer_ms = (node.answer_ms + _now_ms() - began_ms) / 2
         with self._lock:
             node.has, node.has_failed = merged(node.has, has), False
+
+    def _ask_vector(self, node: Node, timeout_ms: int) -> Counts:
+        """A node of a sharded database has no vector, and is sound even while some shard is down."""
+        if self._shards is None:
+            return _counts_in(node.send(self._statistics, timeout_ms))
+        if node.send(Call("GET", with_query("/topology", name=self._name)), timeout_ms).status != 200:
+            raise NoAnswer(f"{node.url} does not serve the database", was_sent=False)
+        return {}
 
 
 def _counts_in(statistics: Reply) -> Counts:

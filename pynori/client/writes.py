@@ -252,27 +252,35 @@ def _send(
         more.append(_replicas_query(router))
     sent: list[tuple[Node, Call, str]] = []
     expired = 0
+    document_id = _first_id(shapes, checks)
 
     def call_for(node: Node) -> Call:
-        ticket = router.ticket_of(node) if expired < limits.WRITE_TRIES_MAX else ""
+        ticket = router.ticket_of(node, document_id) if expired < limits.WRITE_TRIES_MAX else ""
         id = ticket and ticket + _random_bytes(16).hex()
         query = "&".join([*more, f"{QUERY_KEY}={id}"] if id else more)
-        call = Call("POST", f"{path}?{query}" if query else path, body, wait_ms, tells_ticket=bool(id))
+        target = f"{path}?{query}" if query else path
+        call = Call("POST", target, body, wait_ms, tells_ticket=bool(id), document_id=document_id)
         sent.append((node, call, id))
         return call
 
     while True:
         try:
-            reply, node = router.send(call_for, is_once=True)
+            reply, node = router.send(call_for, is_once=True, document_id=document_id)
         except NoAnswer as error:
             raise _Lost(*sent[-1], str(error), error.is_pending) from error
         except OutcomeNotKnown as error:  # from a node that is stopping; the others may have the result
             raise _Lost(*sent[-1], str(error), is_pending=True) from error
         except RequestIdExpired:
-            sent[-1][0].ticket = None
+            (router.shard_of(document_id) or sent[-1][0]).ticket = None
             expired += 1
         else:
             return _results(router, node, reply)
+
+
+def _first_id(shapes: Sequence[dict[str, Any]], checks: dict[str, str] | None) -> str:
+    """Return the id whose shard coordinates a batch in a sharded database."""
+    ids = (shape.get("Id") or shape.get("DocumentId") for shape in shapes)
+    return next(filter(None, ids), None) or next(iter(checks or ()), "")
 
 
 def _results(router: Router, node: Node, reply: Reply) -> list[ReceivedResult]:

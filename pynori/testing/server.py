@@ -71,11 +71,16 @@ class LocalServer(Closing):
         self._started.close()
 
     @contextlib.contextmanager
-    def database(self) -> Iterator[str]:
-        """Create an empty database, yield its name, and delete it at the end of the `with` block."""
+    def database(self, shards: int = 0) -> Iterator[str]:
+        """Create an empty database, yield its name, and delete it at the end of the `with` block.
+
+        Args:
+            shards: The number of its shards. By default it is not sharded.
+        """
         name = f"test-{next(self._numbers)}"
+        sharding = {"Shards": {str(number): {} for number in range(shards)}} if shards else None
         with HttpClient(self.url, tls=self._tls) as client:
-            client.call("PUT", with_query("/admin/databases", name=name), {"DatabaseName": name})
+            client.call("PUT", with_query("/admin/databases", name=name), {"DatabaseName": name, "Sharding": sharding})
         try:
             yield name
         finally:

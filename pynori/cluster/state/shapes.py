@@ -31,10 +31,16 @@ class Shapes:
         found = records.topology_nodes(self._replica.record(name), urls or self._replica.node_urls(url))
         return {**found, "Etag": self.database_topology_etag(name)}
 
-    def sharded_topology(self, shard_map: ShardMap, urls: Mapping[str, str]) -> dict[str, Any]:
+    def sharded_topology(self, shard_map: ShardMap, urls: Mapping[str, str], with_shards: bool) -> dict[str, Any]:
         """Return what `/topology` answers for a sharded database: the nodes that orchestrate its requests."""
         members = {"Members": shard_map.nodes(), "Rehabs": [], "Promotables": []}
         found = records.topology_nodes({"DatabaseName": shard_map.name, "Topology": members}, urls)
+        if with_shards:
+            found["Shards"] = [
+                {"Number": shard.number, "Buckets": shard.buckets, "Url": urls[shard.members[0]]}
+                for shard in shard_map.shards
+                if urls.get(shard.members[0])
+            ]
         return {**found, "Etag": self.sharded_topology_etag(shard_map)}
 
     def sharded_topology_etag(self, shard_map: ShardMap) -> int:

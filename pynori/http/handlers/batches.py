@@ -340,7 +340,10 @@ class Waits:
         async def wait() -> None:
             shard_map = shards.map
             # A result without an id is that of a deletion by prefix, and a script may have written anywhere.
-            is_anywhere = "" in ids or any(isinstance(result, PatchResult) and result.writes for result in results)
+            # A batch without commands waits for all earlier writes.
+            is_anywhere = (
+                not ids or "" in ids or any(isinstance(result, PatchResult) and result.writes for result in results)
+            )
             concerned = {
                 shard.number: shard for shard in (shard_map.shards if is_anywhere else map(shard_map.shard_of, ids))
             }

@@ -52,7 +52,7 @@ def database(request: Request) -> Response:
     request.require(Permission.READ, database_name=name)
     state = request.server.state
     if (shard_map := state.sharded.get(name)) is not None:
-        return json_response(state.shapes.sharded_topology(shard_map, request.node_urls()))
+        return json_response(state.shapes.sharded_topology(shard_map, request.node_urls(), request.flag("shards")))
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
     return json_response(state.shapes.database_topology(name, request.base_url(), request.node_urls()))

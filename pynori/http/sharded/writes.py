@@ -60,12 +60,15 @@ def put(orchestrator: Orchestrator) -> Reply:
 
 
 def to_first_document(orchestrator: Orchestrator) -> Reply:
-    """Forward a request to the shard of what looks like the first id in its body."""
-    id = ""
-    if (match := FIRST_ID.search(orchestrator.request.body, 0, FIRST_ID_REACH_BYTES)) is not None:
+    return orchestrator.forward(shard_for_write(orchestrator, first_id(orchestrator.request)))
+
+
+def first_id(request: Request) -> str:
+    """Return what looks like the first id in the body of a request."""
+    if (match := FIRST_ID.search(request.body, 0, FIRST_ID_REACH_BYTES)) is not None:
         with suppress(msgspec.DecodeError, UnicodeDecodeError):
-            id = msgspec.json.decode(match[1])
-    return orchestrator.forward(shard_for_write(orchestrator, id))
+            return str(msgspec.json.decode(match[1]))
+    return ""
 
 
 def batch(orchestrator: Orchestrator) -> Reply:
@@ -73,11 +76,19 @@ def batch(orchestrator: Orchestrator) -> Reply:
     if request.query_text:
         if BEHAVIOR in request.query:
             _check_behavior(request)
-        if QUERY_KEY in request.query and (opened := _instance_of_request_id(request)) is not None:
-            return run_here(opened, shard_request(request))
+        if QUERY_KEY in request.query:
+            return _with_request_id(orchestrator)
     if request.stream is not None:
         return orchestrator.forward(orchestrator.any_shard())
     return to_first_document(orchestrator)
+
+
+def _with_request_id(orchestrator: Orchestrator) -> Reply:
+    """Give a batch to the instance that has issued its request id, if that is here, and else to its first shard."""
+    request = orchestrator.request
+    if (opened := _instance_of_request_id(request)) is not None:
+        return run_here(opened, shard_request(request))
+    return orchestrator.forward(orchestrator.map.shard_of(first_id(request)))
 
 
 def _check_behavior(request: Request) -> None:
