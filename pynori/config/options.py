@@ -55,6 +55,7 @@ class Settings:
     rotate_after_seconds: int = 5
     rehab_after_seconds: int = 60
     replace_after_seconds: int = 900
+    default_shard_count: int = 0
     compare_exchange_expiry_seconds: int = 60
     parent_process_id: int | None = None
     query_timeout_seconds: int = limits.QUERY_TIME_MS_DEFAULT // 1_000
@@ -552,6 +553,13 @@ OPTIONS: tuple[Option, ...] = (
         "How long the preferred node of a database may be silent before clients are sent to another member. After "
         "the same time, the other members take over the tasks and subscriptions of any silent member.",
         "seconds",
+    ),
+    Option(
+        "Sharding.DefaultShardCount",
+        "default_shard_count",
+        _integer(0, limits.DATABASE_SHARDS_MAX),
+        ("default-shards",),
+        "The number of shards of a new database whose record names neither shards nor nodes. With 0 it is not sharded.",
     ),
     Option(
         "Cluster.TimeBeforeMovingToRehabInSec",

@@ -41,7 +41,9 @@ class Report(msgspec.Struct, frozen=True):
     fed: dict[str, int]  # by the name of each feed, the etag up to which its receiver has everything
     feed_failures: dict[str, str]
     document_count: int
-    size_bytes: int
+    size_bytes: int  # of its files
+    used_bytes: int  # of the pages that hold its documents and their extensions
+    free_bytes: int | None  # on its disk
 
 
 class NotReady(Exception):

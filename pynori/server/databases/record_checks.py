@@ -11,6 +11,7 @@ from pynori.documents.time_rules import TIME_RULES
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.indexes.settings import check_database_settings
 from pynori.indexes.tables import checked_tables
+from pynori.orchestrator.balancing import checked_balancing
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
 from pynori.parts.schemas import checked_schemas
@@ -137,6 +138,7 @@ def checked_settings(given: Mapping[str, Any]) -> dict[str, Any]:
     settings = {name: None if value is None else str(value) for name, value in given.items()}
     check_database_settings(settings)
     check_limits(settings)
+    checked_balancing(settings)
     return settings
 
 

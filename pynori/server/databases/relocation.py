@@ -85,6 +85,10 @@ def plan_spread(
     return moves
 
 
+def zones_of(state: ClusterState) -> dict[str, str]:
+    return {node["tag"]: node["zone"] for node in shard_table.members(state.tables["cluster"]).values()}
+
+
 async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry_run: bool) -> Plan:
     """Begin the moves of `plan_spread` to the nodes that respond and are not drained."""
     _require_level(state, "moving databases")
@@ -93,8 +97,7 @@ async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry
         _node(state, emptied)
     unfit = {*state.away(), emptied, *topology.drained(state.topology)}
     targets = [tag for tag in topology.nodes(state.topology) if tag not in unfit]
-    zones = {node["tag"]: node["zone"] for node in shard_table.members(state.tables["cluster"]).values()}
-    planned = plan_spread(_topologies(state), targets, emptied, zones)
+    planned = plan_spread(_topologies(state), targets, emptied, zones_of(state))
     blocked = _blocked(state, planned)
     moves = [each for each in planned if each.database not in blocked]
     for move in () if is_dry_run else moves:

@@ -37,7 +37,7 @@ from pynori.runtime.net.channel import Channel
 from pynori.runtime.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.cluster_transactions import ClusterTransactions
-from pynori.server.parts.shard_feeds import feeds
+from pynori.server.parts.shard_feeds import feeds, move_rate
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
 
@@ -83,7 +83,7 @@ class DatabaseReplication(Replication, Part):
         """Open and close links, and change the rules that resolve conflicts."""
         node, urls = self._state.node_tag, self._state.node_urls("")
         wanted = [
-            Destination(tag, record["DatabaseName"], (urls[tag],))
+            Destination(tag, record["DatabaseName"], (urls[tag],), bytes_per_second=move_rate(record, tag))
             for tag in destinations(record["Topology"], node)
             if urls.get(tag)
         ]

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap, State
+from pynori.orchestrator.balancing import balancing_of
 from pynori.orchestrator.resharding import feed_name, targets_of
 from pynori.replication.outgoing import Destination
 
@@ -33,6 +35,13 @@ def feeds(shard_map: ShardMap, name: str, node: str, urls: Mapping[str, str]) ->
     rate = shard_map.resharding["BytesPerSecond"]
     rate_of_link = max(1, rate // link_count) if rate and link_count else 0
     return [_destination(target, target.members[0], urls, rate_of_link) for target in targets_of(shard_map, own)]
+
+
+def move_rate(record: Record, node: str) -> int:
+    """Return the bytes per second that a sibling may get. Only the copy for the move of a shard has a limit."""
+    known = record["Topology"]
+    is_moving = node in known["Promotables"] and node in database_topology.moves(known).values()
+    return balancing_of(record["Settings"]).bytes_per_second if is_moving and sharding.is_shard(record) else 0
 
 
 def successors(shard_map: ShardMap, retired: Shard) -> list[Shard]:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from pynori import limits
 from pynori.cluster.commands import levels
 from pynori.cluster.model import database_topology, records, sharding, topology
+from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import ALL_BUCKETS, BUCKET_COUNT, Buckets, Shard, ShardMap
 from pynori.cluster.state import ClusterState
@@ -24,6 +25,8 @@ from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.rand import Rand, base64_id
 from pynori.server.databases.databases import CreatedDatabase, Databases
 from pynori.server.sharding.definitions import check_shardable
+
+CANCELLED_AT: Final = "MoveCancelledAt"  # in `ShardedDatabase`; the balancer then pauses
 
 Wanted = tuple[Buckets, Sequence[str]]  # the buckets of a new group, and the nodes that a client has named for it
 
@@ -138,9 +141,16 @@ class ShardChanges:
         return await self._begin(name, [*losers, receiver], wanted, bytes_per_second, reason)
 
     async def cancel(self, name: str) -> None:
-        """End the resharding that is under way, and delete what it has copied."""
+        """End the resharding or the moves of shards that are under way, and delete what they have copied."""
         shard_map = await self._map(name)
         at = wire_time(self._clock.now())
+        if shard_map.resharding is None and (copies := _unfinished_moves(shard_map)):
+            await self._state.records.update(
+                shard_map.record_name, lambda record: record[sharding.SHARDED_DATABASE].update({CANCELLED_AT: at})
+            )
+            for group, node in copies:
+                await self._databases.remove_instances(group, [node], Terms(keeps_files=False))
+            return
         await self._state.sharded.propose(
             "cancel", database=name, id=_under_way(shard_map)["Id"], at=at, why="Cancelled"
         )
@@ -230,6 +240,16 @@ def shown_topology(shard_map: ShardMap) -> dict[str, Any]:
     return {**shown, "Stamp": {**like["Stamp"], "Index": shard_map.topology_index}}
 
 
+def _unfinished_moves(shard_map: ShardMap) -> list[tuple[str, str]]:
+    """Return the name and the new node of each shard that is being copied for a move."""
+    return [
+        (shard.name, node)
+        for shard in shard_map.shards
+        for node in database_topology.moves(shard.topology).values()
+        if node in shard.topology["Promotables"]
+    ]
+
+
 def _under_way(shard_map: ShardMap) -> Mapping[str, Any]:
     if shard_map.resharding is None:
         raise OperationFailed(f"database '{shard_map.name}' is not being resharded")
@@ -249,6 +269,14 @@ def _check_count(shard_count: int) -> None:
 def asks_for_shards(record: Mapping[str, Any]) -> bool:
     asked = record.get("Sharding")
     return isinstance(asked, dict) and bool(asked.get("Shards"))
+
+
+def with_default_shards(record: Record, shard_count: int) -> Record:
+    """Return a client's record with so many shards, unless it names shards or nodes itself."""
+    known = record.get("Topology")
+    if not shard_count or asks_for_shards(record) or (isinstance(known, dict) and known.get("Members")):
+        return record
+    return {**record, "Sharding": {"Shards": {str(number): known for number in range(shard_count)}}}
 
 
 def _asked_shards(asked: Mapping[str, Any]) -> tuple[list[int], list[Wanted], bool]:

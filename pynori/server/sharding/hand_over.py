@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import shutil
+
 from pynori_core.documents import EMPTY_FRAME, add_frame
 
 from pynori.cluster.model.sharding import ShardMap, State
@@ -10,6 +12,7 @@ from pynori.errors import OperationFailed, with_our_errors
 from pynori.orchestrator.resharding import Report
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard_feeds import feeds
+from pynori.server.parts.tenants.size import pages_bytes
 
 BARRIER = "shard/barrier"  # a position that is written to wait for the writes before it
 
@@ -34,6 +37,8 @@ async def report(opened: OpenDatabase) -> Report:
         feed_failures={link.destination.name: link.failure for link in links if link.failure},
         document_count=database.document_count(),
         size_bytes=database.size_bytes(),
+        used_bytes=pages_bytes(database.store.environment()),
+        free_bytes=None if database.directory is None else shutil.disk_usage(database.directory).free,
     )
 
 

@@ -16,6 +16,7 @@ from pynori.errors import PynoriError
 from pynori.orchestrator.resharding import Resharding
 from pynori.orchestrator.shards import Shards
 from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.operations import Operations
@@ -23,7 +24,7 @@ from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard import ShardHost
-from pynori.server.sharding import hand_over
+from pynori.server.sharding import balancer, hand_over
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
 from pynori.server.sharding.network import ShardNetwork
@@ -41,8 +42,10 @@ class ShardingService(Service):
         self.calls = ShardCalls(databases)
         self.calls.register("report", hand_over.report, Needs.OPEN)
         self.calls.register("take over", hand_over.take_over, Needs.OPEN)
+        self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
         self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer)
         self.changes = ShardChanges(databases, state, clock, rand)
+        self._balancer = balancer.Balancer(state, databases, self.changes, self.shards, clock)
         self._databases = databases
         self._state = state
         self._clock = clock
@@ -85,7 +88,11 @@ class ShardingService(Service):
                 if opened.name.lower() not in keys:
                     opened.follow_other_groups()
 
+    def problems(self) -> list[Problem]:
+        return self._balancer.problems
+
     async def run(self) -> None:
+        self._tasks.start("balancer", self._balancer.run())
         try:
             while True:
                 await asyncio.sleep(LOOK_S)

@@ -50,18 +50,18 @@ class ValuesSize:
 
 def used_bytes(database: Database, indexes: Iterable[Index], limit_bytes: int) -> int:
     """Blocks. Raises: EngineError when the database is closed."""
-    pages_bytes, folders = _pages_bytes(database.store.environment()), [str(database.directory)]
+    size_bytes, folders = pages_bytes(database.store.environment()), [str(database.directory)]
     for index in indexes:
         if (store := index.store) is not None:
             with contextlib.suppress(EngineError):  # it is being replaced or deleted
-                pages_bytes += _pages_bytes(store.statistics())
+                size_bytes += pages_bytes(store.statistics())
                 folders.append(store.directory)
     if database.directory is None:
-        return pages_bytes
-    return pages_bytes + min(sum(map(_journal_bytes, folders)), limit_bytes // JOURNAL_SHARE)
+        return size_bytes
+    return size_bytes + min(sum(map(_journal_bytes, folders)), limit_bytes // JOURNAL_SHARE)
 
 
-def _pages_bytes(statistics: Mapping[str, int]) -> int:
+def pages_bytes(statistics: Mapping[str, int]) -> int:
     return (statistics["file_pages"] - statistics["free_pages"]) * PAGE_SIZE_BYTES
 
 

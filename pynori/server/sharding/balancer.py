@@ -1,0 +1,135 @@
+"""Splits shards that have grown too large, and moves shards to new or emptier nodes. The cluster's leader does this.
+
+It changes one thing in a database at a time, and only while all nodes respond and the database is otherwise at rest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from datetime import timedelta
+from typing import Final
+
+from pynori.cluster.model import database_topology, sharding, topology
+from pynori.cluster.model.sharding import Shard, ShardMap
+from pynori.cluster.state import ClusterState
+from pynori.errors import PynoriError
+from pynori.orchestrator.balancing import SPLIT_SIZE, Balancing, balancing_of, median_bucket, sampled_buckets
+from pynori.orchestrator.resharding import NotReady, Report, report_of
+from pynori.orchestrator.shards import Shards, together
+from pynori.runtime import log
+from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.problems import Problem, Severity
+from pynori.server.databases import relocation
+from pynori.server.databases.databases import Databases
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.sharding.changes import CANCELLED_AT, ShardChanges
+
+MEDIAN_CALL: Final = "median bucket"
+ROUND_S: Final = 2.0
+ROUND_S_PER_SHARD: Final = 0.05  # so that a round of many shards takes a small share of the leader's time
+CALLS_S_MAX: Final = 60.0
+PAUSE: Final = timedelta(hours=1)  # after a change that was cancelled or has failed
+
+
+async def serve_median(opened: OpenDatabase) -> int | None:
+    return median_bucket(await asyncio.to_thread(sampled_buckets, opened.database))
+
+
+class Balancer:
+    """Belongs to one event loop."""
+
+    def __init__(
+        self, state: ClusterState, databases: Databases, changes: ShardChanges, shards: Callable[[str], Shards],
+        clock: Clock,
+    ) -> None:  # fmt: skip
+        self._state = state
+        self._databases = databases
+        self._changes = changes
+        self._shards = shards
+        self._clock = clock
+        self.problems: list[Problem] = []
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(max(ROUND_S, ROUND_S_PER_SHARD * len(self._state.sharded.maps)))
+            problems: list[Problem] = []
+            for name in [shard_map.name for shard_map in self._state.sharded.all()]:
+                try:
+                    async with asyncio.timeout(CALLS_S_MAX):
+                        await self._balance(name, problems)
+                except (PynoriError, NotReady, TimeoutError) as error:
+                    log.debug("sharding", f"database {name} was not balanced: {error}", db=name)
+            self.problems = problems
+
+    async def _balance(self, name: str, problems: list[Problem]) -> None:
+        shard_map = self._state.sharded.get(name)
+        if shard_map is None or not self._may_change(shard_map):
+            return
+        balancing = balancing_of(self._state.records.shared(shard_map.record_name)["Settings"])
+        if not await self._move(shard_map, balancing):
+            await self._split(shard_map, balancing, problems)
+
+    def _may_change(self, shard_map: ShardMap) -> bool:
+        state = self._state
+        if not state.driver.is_leader or state.decisions.are_suspended or state.away():
+            return False
+        if shard_map.is_disabled or shard_map.lost or state.records.restoring_on(shard_map.record_name):
+            return False
+        last = shard_map.settings["LastResharding"]
+        failed_at = last["EndedAt"] if last and last["Outcome"] != "Completed" else ""
+        if max(failed_at, shard_map.settings.get(CANCELLED_AT, "")) > wire_time(self._clock.now() - PAUSE):
+            return False
+        return all(map(_is_at_rest, shard_map.groups))
+
+    async def _move(self, shard_map: ShardMap, balancing: Balancing) -> bool:
+        """Begin the first move that evens out the database's instances. Return whether there was one."""
+        state = self._state
+        # The key of an encrypted database goes only where an operator sends it.
+        if not balancing.moves_shards or state.records.is_encrypted(shard_map.record_name):
+            return False
+        drained = topology.drained(state.topology)
+        targets = [tag for tag in topology.nodes(state.topology) if tag not in drained]
+        topologies = {shard.name: dict(shard.topology) for shard in shard_map.shards}
+        for move in relocation.plan_spread(topologies, targets, zones=relocation.zones_of(state)):
+            if move.source and not topologies[move.database]["PriorityOrder"]:
+                log.info("sharding", f"{move.database} moves from {move.source} to {move.target}", db=shard_map.name)
+                await self._databases.add_instance(move.database, move.target, None, move.source)
+                return True
+        return False
+
+    async def _split(self, shard_map: ShardMap, balancing: Balancing, problems: list[Problem]) -> None:
+        """Begin to split the largest shard that is above the limit and can be split."""
+        if not balancing.split_size_bytes:
+            return
+        shards = self._shards(shard_map.name)
+        reports = await together(report_of(shards, shard, shard.members[0]) for shard in shard_map.shards)
+        by_size = sorted(zip(shard_map.shards, reports, strict=True), key=lambda entry: -entry[1].used_bytes)
+        for shard, report in by_size:
+            if report.used_bytes <= balancing.split_size_bytes:
+                return
+            try:
+                _check_room(report, reports)
+                if (median := await shards.call(shard, MEDIAN_CALL)) is None:
+                    raise NotReady("nearly all of its documents are in one bucket")
+                parts = sharding.cut(shard.buckets, [median])
+                why = f"a split of shard {shard.number}, which is larger than {SPLIT_SIZE}"
+                await self._changes.split(shard_map.name, shard.number, parts, balancing.bytes_per_second, why)
+            except (NotReady, PynoriError) as error:
+                text = f"{shard.title} is larger than {SPLIT_SIZE}, but cannot be split: {error}"
+                problems.append(Problem(f"shard-size/{shard.name}", text, severity=Severity.HINT))
+            else:
+                log.info("sharding", f"{why} begins", db=shard_map.name)
+                return
+
+
+def _is_at_rest(group: Shard) -> bool:
+    known = group.topology
+    is_changing = known["Promotables"] or known["Rehabs"] or database_topology.moves(known)
+    return group.state is sharding.State.SERVING and not is_changing and not database_topology.paused(known)
+
+
+def _check_room(report: Report, reports: Sequence[Report]) -> None:
+    """A full disk would refuse the writes of all databases, so a copy must leave as much room as it takes."""
+    if any(other.free_bytes is not None and other.free_bytes < 2 * report.used_bytes for other in reports):
+        raise NotReady("a node has too little free space for the copy")

@@ -1,0 +1,62 @@
+"""Shards split above a size and move to emptier nodes by themselves."""
+
+import random
+
+import pytest
+
+from pynori.orchestrator.balancing import median_bucket
+from tests.sharding.databases import Db, Refused
+from tests.sharding.transfers import Transfers
+from tests.waiting import wait_until
+
+
+def serving(db):
+    return [shard for shard in db.status()["Shards"] if shard["State"] == "Serving"]
+
+
+def fill(db, megabytes):
+    generator = random.Random(1)
+    db.store({f"things/{number}": {"Text": generator.randbytes(1_000).hex()} for number in range(megabytes * 500)})
+
+
+def on_first_node(cluster, name, settings):
+    db = Db(cluster.nodes[0].url, name)
+    record = {"Sharding": {"Shards": {number: {"Members": ["A"]} for number in "012"}}, "Settings": settings}
+    db.server.ask("PUT", "/admin/databases", record, name=name)
+    return db
+
+
+def test_the_median_halves_the_bytes():
+    assert median_bucket({5: 10, 9: 10, 70: 15, 800: 5}) == 70
+    assert median_bucket({5: 1, 9: 100, 70: 1}) is None
+    assert median_bucket({}) is None
+
+
+def test_a_large_shard_is_split_in_halves(cluster):
+    with cluster.database(1, Settings={"Sharding.MaxShardSizeInMb": "3"}) as db:
+        fill(db, 4)
+        wait_until(lambda: len(serving(db)) == 2)
+        assert [abs(shard["DocumentCount"] - 1_000) < 100 for shard in serving(db)] == [True, True]
+        assert "larger than" in db.status()["LastResharding"]["Reason"]
+
+
+def test_shards_move_to_emptier_nodes_under_load(cluster):
+    db = on_first_node(cluster, "crowded", {})
+    with Transfers([db]) as transfers:
+        wait_until(lambda: sorted(shard["Members"] + shard["Rehabs"] for shard in serving(db)) == [["A"], ["B"], ["C"]])
+        transfers.wait_for_more()
+    assert (transfers.failures, transfers.faults(db)) == ([], [])
+
+
+def test_a_slow_move_can_be_cancelled(cluster):
+    db = on_first_node(cluster, "slow", {"Sharding.MoveShards": "false"})
+    fill(db, 30)
+    db.ask("PUT", "/admin/configuration/settings", {"Sharding.MaxCopyMbPerSecond": "1"})
+    wait_until(lambda: any(shard["Moves"] for shard in serving(db)))
+    db.server.ask("POST", "/admin/resharding/cancel", name=db.name)
+    assert [shard["Members"] + shard["Promotables"] for shard in serving(db)] == [["A"]] * 3
+
+
+def test_a_wrong_setting_is_refused(db):
+    with pytest.raises(Refused, match="whole number of megabytes"):
+        db.ask("PUT", "/admin/configuration/settings", {"Sharding.MaxShardSizeInMb": "1 GB"})
