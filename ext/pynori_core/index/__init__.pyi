@@ -188,6 +188,20 @@ def write_documents(
     document any more).
     """
 
+# ---- comparable
+
+def sort_keys(snapshot: IndexSnapshot, ids: Matches | Ordered, key: SortKey, is_last: bool) -> list[bytes]:
+    """Return a string for each entry, such that strings of any index ascend in the order of the key.
+
+    None is the beginning of another, so those of several keys can be joined. An entry without a value gets one byte:
+    0, or 2 with ORDER_NULLS_HIGH, and for a descending key the complement. is_last: no later key decides ties.
+    """
+
+def weighted_scores(
+    snapshot: IndexSnapshot, field: int, tokens: Sequence[tuple[str, float]], ids: Matches | Ordered, average: float
+) -> memoryview:
+    """As `IndexSnapshot.scores`, for tokens whose boosts include their inverse document frequencies."""
+
 # ---- store
 
 # A value as it comes back: a string field gives its terms (lower-cased unless exact).

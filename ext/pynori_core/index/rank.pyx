@@ -64,22 +64,27 @@ cdef int rank_entries(IndexTrees* trees, uint32_t field, const QueryToken* token
 cdef int rank_scores(IndexTrees* trees, uint32_t field, const QueryToken* tokens, size_t token_count, double average,
                      const uint64_t* ids, size_t count, double* out) noexcept nogil:
     cdef Ranking ranking
-    cdef RankedToken* token
-    cdef uint64_t found
-    cdef size_t index, place
     cdef int code = ranking_open(&ranking, trees, field, tokens, token_count, 0, 0)
     if average > 0:
         ranking.average = average
-    for index in range(token_count if code == OK else 0):
+    if code == OK:
+        ranking_add_scores(&ranking, ids, count, out)
+    return ranking_close(&ranking, code)
+
+
+cdef inline void ranking_add_scores(Ranking* ranking, const uint64_t* ids, size_t count, double* out) noexcept nogil:
+    cdef RankedToken* token
+    cdef uint64_t found
+    cdef size_t index, place
+    for index in range(ranking.token_count):
         token = &ranking.tokens[index]
         place = 0
         while place < count:
             found = stream_seek(&token.stream, ids[place])
             place = place_from(ids, count, place, found)
             if place < count and ids[place] == found:
-                out[place] += token_score(&ranking, token, token.stream.place)
+                out[place] += token_score(ranking, token, token.stream.place)
                 place += 1
-    return ranking_close(&ranking, code)
 
 
 cdef inline size_t place_from(const uint64_t* ids, size_t count, size_t place, uint64_t wanted) noexcept nogil:
