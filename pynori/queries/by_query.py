@@ -36,7 +36,7 @@ from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
-    from pynori.queries.results.execution import Execution
+    from pynori.queries.results.execution import Execution, Facts
     from pynori.runtime.clock import Clock
 
 SHRINKING_AFTER_RACE = 8  # other patches wait during each lost attempt, so there must be few
@@ -73,17 +73,13 @@ async def run(
 
     Raises OperationCanceled, OperationFailed.
     """
-    _require_documents(planned)
+    refuse_groups(planned.finds_groups)
     execution = await threads.run(planned.begin, planned.job)
     details: list[dict[str, Any]] = []
     done = 0
     try:
-        _require_documents(planned)  # its index may have been replaced meanwhile
-        if execution.facts.is_stale and not options.allow_stale:
-            raise OperationFailed(
-                f"Cannot perform bulk operation. Index '{execution.facts.index_name}' is stale; "
-                "allow stale results, or wait for the index"
-            )
+        refuse_groups(planned.finds_groups)  # its index may have been replaced meanwhile
+        refuse_stale(execution.facts, options)
         operation.progress = {"Processed": 0, "Total": execution.facts.total}
         size = min(BY_QUERY_BATCH, options.operations_max or BY_QUERY_BATCH)
         batches = batches_of(execution, size, threads, planned.job)
@@ -107,8 +103,16 @@ async def run(
     return {"Total": done, "Query": planned.request.text, "Details": details if options.details else []}
 
 
-def _require_documents(planned: PlannedQuery) -> None:
-    if planned.finds_groups:
+def refuse_stale(facts: Facts, options: ByQueryOptions) -> None:
+    if facts.is_stale and not options.allow_stale:
+        raise OperationFailed(
+            f"Cannot perform bulk operation. Index '{facts.index_name}' is stale; "
+            "allow stale results, or wait for the index"
+        )
+
+
+def refuse_groups(finds_groups: bool) -> None:
+    if finds_groups:
         raise OperationFailed(
             "Cannot execute bulk operation on Map-Reduce indexes, nor on those over counters or time series: "
             "their results are not documents"

@@ -12,11 +12,12 @@ import re
 from collections.abc import Callable, Mapping
 from dataclasses import fields, replace
 from functools import partial
-from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final
+from operator import attrgetter, methodcaller
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pynori_core.plans import NotNative, result_etag
 
+from pynori.documents.script_extensions import ANSWERS, Answers
 from pynori.errors import IndexDoesNotExist, InvalidQuery
 from pynori.js.scripts import Scripts
 from pynori.queries.json_text import encode
@@ -67,6 +68,18 @@ _options_of = attrgetter(
 INCLUDED_APART: Final = ("counters", "timeseries", "revisions", "cmpxchg")  # includes that follow all results
 CUT_RESULTS_MIN: Final = 100  # the engine cuts the selected fields of a longer page
 FROM_DOCUMENTS = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FROM_DOCUMENT_OR_THROW)
+
+
+class Stages(NamedTuple):
+    """What reads the documents, finds the matches and makes the results of a query. A shard has stages of its own."""
+
+    open_documents: Callable[[Database], DocumentSnapshot] = methodcaller("snapshot")
+    indexed: Callable[..., IndexedQuery] = IndexedQuery
+    execution: Callable[..., Execution] = Execution
+    answers: Answers = ANSWERS  # to questions about the extensions of documents
+
+
+WHOLE_QUERY: Final = Stages()
 
 
 class PlannedQuery:
@@ -141,12 +154,12 @@ class PlannedQuery:
         """Whether results come from a reduce, and stand for no documents."""
         return self._index is not None and self._index.is_reduced
 
-    def begin(self) -> Execution:
+    def begin(self, stages: Stages = WHOLE_QUERY) -> Execution:
         """Open the snapshots and find the matches. This blocks. The caller must close the execution."""
         # The index comes first, so that the snapshot of the documents has all that the index has seen.
         view = self._open_view()
         try:
-            documents = self._database.snapshot()
+            documents = stages.open_documents(self._database)
         except BaseException:
             if view is not None:
                 view.snapshot.close()
@@ -167,7 +180,7 @@ class PlannedQuery:
         self.job.close = close
         try:
             self.job.brake_with(None if view is None else view.snapshot.stop_after)
-            return self._execution(view, documents, running_query, close)
+            return self._execution(view, documents, running_query, close, stages)
         except BaseException:
             close()
             raise
@@ -198,6 +211,7 @@ class PlannedQuery:
         documents: DocumentSnapshot,
         running_query: RunningQuery,
         close: Callable[[], None],
+        stages: Stages,
     ) -> Execution:
         """Find the matches, and choose the projector that turns them into results."""
         query = self.plan.query
@@ -205,6 +219,7 @@ class PlannedQuery:
         parameters = request.exact_parameters
         value_of = self._database.value_of
         scripts = QueryScripts(query, parameters, documents, self._scripts, self._sorters, value_of, self._database.id)
+        scripts.answers = stages.answers
         sources = self._sources(view, scripts)
         projector: Projector | None = None
         highlights: Highlightings | None = None
@@ -215,7 +230,7 @@ class PlannedQuery:
         else:
             is_of_documents = query.select is None or is_intersection(query)
             drops_duplicates = is_of_documents and not request.skip_duplicate_checking and request.debug != "entries"
-            indexed = IndexedQuery(
+            indexed = stages.indexed(
                 self.plan,
                 view,
                 documents,
@@ -242,7 +257,7 @@ class PlannedQuery:
         if projector is None and request.reads_series:
             projector = self._series_projector(scripts, sources, facts)
         filter = None if query.filter is None else Filter(query, self.values, scripts)
-        return Execution(
+        return stages.execution(
             self.plan,
             matches,
             projector or self._select_projector(sources, matches.total),
@@ -270,7 +285,7 @@ class PlannedQuery:
         distinct = query.select is not None and query.select.distinct
         reads_stored = view is not None and not view.auto and behavior not in FROM_DOCUMENTS
         omits_absent = reads_stored and self._index is not None and omits_missing(query, self._index.stores)
-        return Sources(self.values, scripts.runner, reads_stored, behavior, distinct, omits_absent)
+        return Sources(self.values, scripts.runner, reads_stored, behavior, distinct, omits_absent, scripts.answers)
 
     def _select_projector(self, sources: Sources, match_count: int) -> Projector:
         """Return the projector for `select`. For a long page, it pays to describe plain fields to the engine."""
@@ -374,11 +389,13 @@ async def plan_query(
     compare_exchange: Callable[[str], dict[str, Any] | None],
     raft_index: int,
     running: RunningQueries,
+    creates_index: bool = True,
 ) -> PlannedQuery:
     """Parse and plan a query, create the automatic index that it needs, and wait for the index.
 
     `compare_exchange` looks up a compare-exchange value by its key. `raft_index` is an index of the cluster's log
-    since which those values have not changed. It goes into the etag of a query that reads them.
+    since which those values have not changed. It goes into the etag of a query that reads them. Without
+    `creates_index`, a missing automatic index raises IndexDoesNotExist whatever the request says.
     """
     began_ms = clock.monotonic_ms()
     values = Values(request.parameters, clock.now(), compare_exchange, request.written, request.exact_numbers)
@@ -388,7 +405,7 @@ async def plan_query(
     with span(timings, "Plan"):
         query_plan = await gil.run(is_long, lambda: plan(query, request, values))
     needed = query_plan.requirements
-    if not request.creates_index and needed is not None and indexes.covering(needed) is None:
+    if not (creates_index and request.creates_index) and needed is not None and indexes.covering(needed) is None:
         raise IndexDoesNotExist("the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that")
     index = None
     if query_plan.access in (Access.INDEX, Access.AUTO_INDEX):

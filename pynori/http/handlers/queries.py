@@ -61,6 +61,9 @@ from pynori.runtime.durations import timespan_ms
 
 NO_CACHE: Final = b"Cache-Control: no-cache\r\n"  # a client has to ask again each time, though it sees no change
 CSV: Final = b"text/csv; charset=utf-8"
+CSV_FIELDS: Final = b'Content-Disposition: attachment; filename="results.csv"\r\n'
+ERROR_ENDINGS: Final = {"json": b'],"Error":%b}', "jsonl": b'{"Error":%b}\n'}  # of a stream whose result has failed
+NODE_FAILURE: Final = b"Failed, see the log"
 
 log = logging.getLogger("pynori.http")
 
@@ -348,22 +351,24 @@ def delete_by_query(request: Request) -> Answer:
 
 def patch_by_query(request: Request) -> Answer:
     """Start an operation that runs a script on the documents that a query finds."""
-    body = request.json_object().get("Query")
-    if isinstance(body, str):
-        body = {"Query": body}
-    if not isinstance(body, dict):
-        raise InvalidArgument("the request body must have 'Query', a query object or a string")
-    query = replace(from_body(body, bytes(fields_of(request.body)["Query"])), patches=True)
+    query = patch_in_body(request)
     database = request.open_database().database
     threads = request.server.query_threads
     work = by_query.patching(database, parsed(query), query.exact_parameters, threads, request.flag("details"))
     return start_by_query(request, query, work, "UpdateByQuery")
 
 
-def start_by_query(request: Request, query: QueryRequest, work: by_query.Work, kind: str) -> Response:
-    """Start the operation. An error in the query's text is answered at once; the operation reports every other one."""
-    opened = request.open_database()
-    server = request.server
+def patch_in_body(request: Request) -> QueryRequest:
+    body = request.json_object().get("Query")
+    if isinstance(body, str):
+        body = {"Query": body}
+    if not isinstance(body, dict):
+        raise InvalidArgument("the request body must have 'Query', a query object or a string")
+    return replace(from_body(body, bytes(fields_of(request.body)["Query"])), patches=True)
+
+
+def by_query_options(request: Request, query: QueryRequest) -> tuple[QueryRequest, by_query.ByQueryOptions]:
+    """Return the query with the wait that the URL asks for, and the options of the operation."""
     options = by_query.ByQueryOptions(
         allow_stale=request.flag("allowstale"),
         details=request.flag("details"),
@@ -371,6 +376,14 @@ def start_by_query(request: Request, query: QueryRequest, work: by_query.Work, k
     )
     if "staletimeout" in request.query and request.text("staletimeout"):
         query = replace(query, wait_ms=timespan_ms(request.text("staletimeout")))
+    return query, options
+
+
+def start_by_query(request: Request, query: QueryRequest, work: by_query.Work, kind: str) -> Response:
+    """Start the operation. An error in the query's text is answered at once; the operation reports every other one."""
+    opened = request.open_database()
+    server = request.server
+    query, options = by_query_options(request, query)
     waits = replace(
         Waits.of(request),
         index_names=request.texts("waitforspecificindexes"),
@@ -405,9 +418,7 @@ async def stream(request: Request, query: QueryRequest) -> Answer:
     With `checkFirst`, a query that may fail at any result runs once before. Its error is then the response, instead of
     the end of a response with status 200.
     """
-    form = request.text("format", "json").lower()
-    if form not in ("json", "jsonl", "csv"):
-        raise InvalidArgument(f"the query parameter 'format' must be json, jsonl or csv, got '{form[:40]}'")
+    form = stream_format(request)
     if form == "csv":
         return await stream_table(request, replace(query, streams=True, time_series_names=True))
     planned = await plan_request(request, replace(query, streams=True))
@@ -423,13 +434,26 @@ async def stream(request: Request, query: QueryRequest) -> Answer:
 
     def write(execution: Execution) -> Iterator[bytes]:
         pieces = execution.lines() if form == "jsonl" else execution.object_pieces()
-        if form == "jsonl" and request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici")):
+        if form == "jsonl" and is_from_node(request):
             return with_failure_for_node(pieces, request.url)
         if may_fail_late:  # the scans of Pynori 0.1.0 overlook an error at the end
-            return with_error_at_end(pieces, b'{"Error":%b}\n' if form == "jsonl" else b'],"Error":%b}', request.url)
+            return with_error_at_end(pieces, ERROR_ENDINGS[form], request.url)
         return pieces
 
     return await execute(request, planned, write, JSON_LINES if form == "jsonl" else JSON)
+
+
+def stream_format(request: Request) -> str:
+    """Return json, jsonl or csv."""
+    form = request.text("format", "json").lower()
+    if form not in ("json", "jsonl", "csv"):
+        raise InvalidArgument(f"the query parameter 'format' must be json, jsonl or csv, got '{form[:40]}'")
+    return form
+
+
+def is_from_node(request: Request) -> bool:
+    """Return whether the client is that for Node.js."""
+    return request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici"))
 
 
 def with_error_at_end(pieces: Iterator[bytes], ending: bytes, url: str) -> Iterator[bytes]:
@@ -453,7 +477,7 @@ def with_failure_for_node(pieces: Iterator[bytes], url: str) -> Iterator[bytes]:
     except Exception as error:
         leave_the_loop()  # there, any error may only mean that the time is up
         log.error("a streamed query failed: %s", as_pynori_error(error, url).message)
-        yield b"Failed, see the log"
+        yield NODE_FAILURE
 
 
 async def stream_table(request: Request, query: QueryRequest) -> Answer:
@@ -464,7 +488,6 @@ async def stream_table(request: Request, query: QueryRequest) -> Answer:
     threads = request.server.query_threads
     named = request.texts("field")
     planned = await plan_request(request, query)
-    fields = b'Content-Disposition: attachment; filename="results.csv"\r\n'
 
     def first_run() -> tuple[list[str], bytes | None]:
         with closing(planned.begin()) as first:
@@ -474,13 +497,13 @@ async def stream_table(request: Request, query: QueryRequest) -> Answer:
     if not named:
         columns, whole_table = await threads.run(first_run, planned.job)
         if whole_table is not None:
-            return Response(200, whole_table, fields, CSV)
+            return Response(200, whole_table, CSV_FIELDS, CSV)
 
     def write(execution: Execution) -> Iterator[bytes]:
         rows = tables.rows_of(execution.results(), execution.series_names)
         return tables.lines_of((tables.chosen(row, named) for row in rows), columns)
 
-    return await execute(request, planned, write, CSV, fields)
+    return await execute(request, planned, write, CSV, CSV_FIELDS)
 
 
 def running(request: Request) -> Response:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import zlib
+from collections.abc import AsyncIterator
 from contextlib import closing
 from dataclasses import replace
 
@@ -61,26 +62,35 @@ def query_or_patch_in_body(request: Request) -> QueryRequest:
 async def preview_query(request: Request) -> Response:
     """Count the documents that a patch or a deletion by this query would touch, and return the first 100 ids."""
     planned = await plan_request(request, query_or_patch_in_body(request))
-    if planned.finds_groups:
+    check_previewed(planned.plan.query, planned.finds_groups)
+    threads = request.server.query_threads
+    with closing(await threads.run(planned.begin, planned.job)) as execution:
+        batches = by_query.batches_of(execution, BY_QUERY_BATCH, threads, planned.job)
+        return await preview_of(batches, execution.facts.is_stale)
+
+
+def check_previewed(query: Query, finds_groups: bool) -> None:
+    """Raise InvalidQuery if a preview would not show the documents that a patch or a deletion touches."""
+    if finds_groups:
         raise InvalidQuery(
             "the results of this query are not documents, so they cannot be patched or deleted. "
             "They come from a group by, a map-reduce index, or an index over counters or time series."
         )
-    if _picks_at_random(planned.plan.query):
+    if _picks_at_random(query):
         raise InvalidQuery(
             "this query picks other documents each time that it runs. Give it a seed, as in random('a')."
         )
-    threads = request.server.query_threads
+
+
+async def preview_of(batches: AsyncIterator[list[str]], is_stale: bool) -> Response:
     first_ids: list[str] = []
     total = 0
     checksum = 0  # of the ids, in any order
-    with closing(await threads.run(planned.begin, planned.job)) as execution:
-        async for ids in by_query.batches_of(execution, BY_QUERY_BATCH, threads, planned.job):
-            first_ids += ids[: PREVIEWED_IDS_MAX - len(first_ids)]
-            total += len(ids)
-            checksum += sum(zlib.crc32(id.encode(errors="surrogatepass")) for id in ids)
-            await asyncio.sleep(0)  # the batches are read ahead, and must not hold up other requests
-    is_stale = execution.facts.is_stale
+    async for ids in batches:
+        first_ids += ids[: PREVIEWED_IDS_MAX - len(first_ids)]
+        total += len(ids)
+        checksum += sum(zlib.crc32(id.encode(errors="surrogatepass")) for id in ids)
+        await asyncio.sleep(0)  # the batches are read ahead, and must not hold up other requests
     return json_response({"Total": total, "Ids": first_ids, "Checksum": f"{checksum:x}", "IsStale": is_stale})
 
 

@@ -156,6 +156,12 @@ async def _merged(parts: Sequence[_ShardRows], start: int, end: int) -> AsyncGen
             await part.close()
 
 
+async def newest(orchestrator: Orchestrator, name: str, count: int) -> AsyncGenerator[bytes, None]:
+    """Return the JSON of the newest documents of a collection, or for an empty name of all collections."""
+    results = await orchestrator.shards.call_each(orchestrator.map.all_shards(), CALL, "recent", count, "whole", name)
+    return _merged([_ShardRows(result) for result in results], 0, count)
+
+
 async def _listing(
     orchestrator: Orchestrator, source: str, *arguments: Any, size_max: int = PAGE_SIZE_MAX, as_lines: bool = False
 ) -> Answer:

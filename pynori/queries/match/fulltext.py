@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, Final, cast
 
@@ -445,11 +445,27 @@ class FullText:
 
     def _add_constant(self, found: Matches, field: IndexField | None = None) -> Matches:
         """Note entries that all score alike, apart from the boosts that they have in a field; returns them."""
-        if self._factor != 0 and len(found):
-            rarity = math.log(1 + (self._snapshot.entry_count - len(found) + 0.5) / (len(found) + 0.5))
+        if self._factor == 0:
+            return found
+        found_count, entry_count = self._counts_of(found)
+        if found_count:
             number = -1 if field is None else field.number
-            self._constants.append((found, self._factor * max(rarity, 0.01), number))
+            self._constants.append((found, self._factor * max(rarity(found_count, entry_count), 0.01), number))
         return found
+
+    def _counts_of(self, found: Matches) -> tuple[int, int]:
+        """Return the number of some entries, and that of all entries."""
+        return len(found), self._snapshot.entry_count
+
+    def _token_scores(self, number: int, tokens: dict[str, float], ids: Ids) -> Column:
+        return self._snapshot.scores(number, list(tokens.items()), ids)
+
+    def ranks_of(self, scores: Mapping[int, float], rank_max: int | None = None) -> dict[int, int]:
+        """Return the rank of each entry, from 1; equal scores share one. The scores are at most the best `rank_max`."""
+        ranks: dict[float, int] = {}
+        for rank, score in enumerate(sorted(scores.values(), reverse=True), 1):
+            ranks.setdefault(score, rank)
+        return {entry: ranks[score] for entry, score in scores.items()}
 
     @property
     def ranks(self) -> bool:
@@ -469,7 +485,7 @@ class FullText:
         """The score of each entry without the likeness of vectors."""
         total = filled(len(ids))
         for number, tokens in self._tokens.items():
-            add_column(total, self._snapshot.scores(number, list(tokens.items()), ids), self._boosts(number, ids))
+            add_column(total, self._token_scores(number, tokens, ids), self._boosts(number, ids))
         for likeness in self._likenesses:
             add_column(total, likeness.scores(ids))
         boosts = {number: self._boosts(number, ids) for number in {constant[2] for constant in self._constants} - {-1}}
@@ -502,6 +518,11 @@ CONDITIONS: Final[dict[str, Callable[[FullText, Call, Matches | None, bool], Mat
     "proximity": FullText._proximity,
     "moreLikeThis": FullText._more_like_this,
 }
+
+
+def rarity(found_count: int, entry_count: int) -> float:
+    """Return the inverse document frequency of BM25."""
+    return math.log(1 + (entry_count - found_count + 0.5) / (found_count + 0.5))
 
 
 def tokens_of(analyzer: Callable[[str], Analyzer], field: IndexField, text: str) -> list[str]:

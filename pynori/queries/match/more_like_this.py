@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 KEPT_OPTIONS_MAX = 32  # An application sends the same few options again and again.
 KEPT_OPTIONS_SIZE_MAX = 1_024  # characters of their JSON
+NO_SOURCE = "the condition of moreLikeThis() matches no document to compare with"
 
 Tokens = Callable[["IndexField", str], list[str]]
 
@@ -113,6 +114,9 @@ class LikeSource:
         return self._texts.get(folded(field_name), [])
 
 
+ABSENT_SOURCE = LikeSource({}, Matches.of(()))
+
+
 def read_source(json: Any) -> LikeSource:
     """A source given as a JSON object, or as the text of one."""
     document = json
@@ -152,29 +156,40 @@ def telling_words(
     tokens: Tokens,
 ) -> list[Word]:
     """The telling words, the best first. tokens: cuts a text as a field does."""
-    documents = max(snapshot.document_count, 1)
+    rated = word_rater(snapshot.document_count, options)
+    for field in fields:
+        frequencies = frequencies_of(snapshot, field, source, options, tokens)
+        candidates = candidate_words(frequencies, options, stop_words)
+        rated.add(field.number, candidates, counts_by_value(snapshot, field.number, candidates), frequencies)
+    fields_by_number = {field.number: field for field in fields}
+    return [Word(fields_by_number[number], token, weight) for number, token, weight in best_words(rated, options)]
+
+
+def word_rater(document_count: int, options: LikeOptions) -> TellingWords:
+    documents = max(document_count, 1)
     most = options.document_frequency_max
     if options.document_share_max is not None:
         most = min(most, documents * options.document_share_max // 100)
-    least = max(options.document_frequency_min, 1)
-    may_be_noise = bool(stop_words or options.word_length_min or options.word_length_max)
-    rated = TellingWords(documents, least, most)
-    for field in fields:
-        frequencies = _frequencies(snapshot, field, source, options, tokens)
-        candidates = sorted(frequencies)  # neighbouring terms share pages of the index
-        if options.term_frequency_min > 1:
-            candidates = [token for token in candidates if frequencies[token] >= options.term_frequency_min]
-        if may_be_noise:
-            candidates = [token for token in candidates if not _is_noise(token, options, stop_words)]
-        rated.add(field.number, candidates, counts_by_value(snapshot, field.number, candidates), frequencies)
+    return TellingWords(documents, max(options.document_frequency_min, 1), most)
+
+
+def candidate_words(frequencies: Mapping[str, int], options: LikeOptions, stop_words: frozenset[str]) -> list[str]:
+    """Return the tokens of the source that may be telling, whatever the index has."""
+    candidates = sorted(frequencies)  # neighbouring terms share pages of the index
+    if options.term_frequency_min > 1:
+        candidates = [token for token in candidates if frequencies[token] >= options.term_frequency_min]
+    if stop_words or options.word_length_min or options.word_length_max:
+        candidates = [token for token in candidates if not _is_noise(token, options, stop_words)]
+    return candidates
+
+
+def best_words(rated: TellingWords, options: LikeOptions) -> list[tuple[int, str, float]]:
+    """Return the field, the token and the weight of the most telling words."""
     best = rated.best(options.terms_max)
-    fields_by_number = {field.number: field for field in fields}
     if not (options.boost and best):
-        return [Word(fields_by_number[number], token, 1.0) for number, token, _ in best]
+        return [(number, token, 1.0) for number, token, _ in best]
     _, _, score_max = best[0]
-    return [
-        Word(fields_by_number[number], token, options.boost_factor * score / score_max) for number, token, score in best
-    ]
+    return [(number, token, options.boost_factor * score / score_max) for number, token, score in best]
 
 
 def _is_noise(token: str, options: LikeOptions, stop_words: frozenset[str]) -> bool:
@@ -183,7 +198,7 @@ def _is_noise(token: str, options: LikeOptions, stop_words: frozenset[str]) -> b
     return options.word_length_max > 0 and len(token) > options.word_length_max
 
 
-def _frequencies(
+def frequencies_of(
     snapshot: IndexSnapshot, field: IndexField, source: LikeSource, options: LikeOptions, tokens: Tokens
 ) -> dict[str, int]:
     """How often the source has each token of a field.
@@ -248,11 +263,14 @@ class Likeness:
         scores = filled(len(ids))
         average = self._average_length()
         for field, tokens in self._texts.items():
-            add_column(scores, self._snapshot.scores(field, tokens, ids, average=average))
+            add_column(scores, self._token_scores(field, tokens, ids, average))
         within = as_set(ids) if self._others else None
         for word in self._others:
             add_where(scores, ids, self._snapshot.equal(word.field.number, word.token, within=within), word.weight)
         return scores
+
+    def _token_scores(self, field: int, tokens: list[tuple[str, float]], ids: Ids, average: float) -> Column:
+        return self._snapshot.scores(field, tokens, ids, average=average)
 
     def condition(self) -> Condition:
         """Return the condition of a native plan that matches and scores alike, but does not leave out the source."""
@@ -290,8 +308,12 @@ def read_call(
     snapshot: IndexSnapshot,
     match: Callable[[Expression], Matches],
     load: Callable[[str], dict[str, Any] | None],
+    needs_source: bool = True,
 ) -> tuple[LikeSource, LikeOptions, frozenset[str]]:
-    """Return the source, the options and the stop words of a call. The arguments are those of `likeness_of`."""
+    """Return the source, the options and the stop words of a call. The arguments are those of `likeness_of`.
+
+    Without `needs_source`, a condition that matches nothing gives ABSENT_SOURCE.
+    """
     if len(call.arguments) not in (1, 2):
         raise misused(call)
     given = call.arguments[0]
@@ -299,7 +321,8 @@ def read_call(
     if isinstance(given, Literal | Parameter) and not isinstance(getattr(given, "value", None), bool):
         source = read_source(values.of(given))
     else:
-        source = _source_in_index(snapshot, match(given), load)
+        found = match(given)
+        source = _source_in_index(snapshot, found, load) if len(found) or needs_source else ABSENT_SOURCE
     stop_words: frozenset[str] = frozenset()
     if options.stop_words_id is not None:
         stop_words = stop_words_of(load(options.stop_words_id), options.stop_words_id)
@@ -311,6 +334,6 @@ def _source_in_index(
 ) -> LikeSource:
     """The first document that a condition finds, with all entries that it has in the index."""
     if not len(found):
-        raise InvalidQuery("the condition of moreLikeThis() matches no document to compare with")
+        raise InvalidQuery(NO_SOURCE)
     id = snapshot.documents(found[:1])[0]
     return LikeSource(load(id) or {}, snapshot.documents_in([id]))

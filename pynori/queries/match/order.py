@@ -36,12 +36,20 @@ from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Order, OrderKind, Path, is_call, is_id
 
 if TYPE_CHECKING:
-    from pynori_core.index import IndexSnapshot, SortKey
+    from pynori_core.index import IndexField, IndexSnapshot, SortKey
 
     from pynori.queries.match.places import Places
 
 # Takes the name of a registered sorter and values; gives the positions of the values in its order.
 Sort = Callable[[str, list[Any]], Sequence[int]]
+# Takes the name of a property of a field, and whether this index has it. Returns whether the index of any shard does.
+Anywhere = Callable[[str, bool], bool]
+HAS_NUMBERS: Final = "has numbers"
+
+
+def only_here(name: str, is_here: bool) -> bool:
+    """The `Anywhere` of a database that is not sharded."""
+    return is_here
 
 
 def no_sorters(name: str, values: list[Any]) -> Sequence[int]:
@@ -61,7 +69,9 @@ class Orderer:
         places: Callable[[], Places],
         random_seed: Callable[[], str],
         sort: Sort,
+        anywhere: Anywhere = only_here,
     ) -> None:
+        self._anywhere = anywhere
         self._snapshot = snapshot
         self._names = names
         self._values = values
@@ -72,7 +82,7 @@ class Orderer:
 
     def page(self, matches: Matches | None, orders: Sequence[Order], skip: int, take: int) -> Ids:
         """The entries from `skip` on, at most `take`, in order. None: of all entries."""
-        keys = keys_of(orders, self._names, self._snapshot) if orders else None
+        keys = keys_of(orders, self._names, self._snapshot, self._anywhere) if orders else None
         if keys:
             return self._snapshot.sort(matches, keys, skip=skip, limit=take)
         if matches is None:
@@ -99,7 +109,7 @@ class Orderer:
         return self._ranks(expression, order, matches)
 
     def _ranks(self, expression: Path | Call, order: Order, matches: Matches) -> Column:
-        key = _key_of(order, self._names, self._snapshot)
+        key = key_of(order, self._names, self._snapshot, self._anywhere)
         return filled(len(matches)) if key is None else self._snapshot.ranks(matches, key)
 
     def _score(self, call: Call, order: Order, matches: Matches) -> Column:
@@ -127,12 +137,16 @@ class Orderer:
         name = self._values.text(call.arguments[1], "the name of the sorter")
         field = self._names.find_of(call.arguments[0])
         values, codes = self._coded(matches, None if field is None else field.number, order.descending)
-        ranks = [0.0] * len(values)
-        for rank, position in enumerate(self._sort(name, values)):
-            ranks[position] = -rank if order.descending else rank
+        ranks = [-rank if order.descending else rank for rank in self._ranks_by_sorter(name, values)]
         if order.nulls is not None and None in values:
             ranks[values.index(None)] = -math.inf if order.nulls == "first" else math.inf
         return column_of(map(ranks.__getitem__, codes))
+
+    def _ranks_by_sorter(self, name: str, values: list[Scalar]) -> list[float]:
+        ranks = [0.0] * len(values)
+        for rank, position in enumerate(self._sort(name, values)):
+            ranks[position] = rank
+        return ranks
 
     def _coded(self, matches: Matches, field: int | None, highest: bool) -> tuple[list[Scalar], Sequence[int]]:
         """The different values of a field, and for each entry the position of its lowest or highest one among them."""
@@ -153,10 +167,10 @@ class Orderer:
                 )
         return [value for value, _ in known], codes
 
-    def _random(self, call: Call, order: Order, matches: Matches) -> Column:
+    def _random(self, call: Call, order: Order, matches: Matches, salt: str = "") -> Column:
         seed = self._values.text(call.arguments[0], "the seed of random()") if call.arguments else self._random_seed()
         column = filled(len(matches))
-        fill_randomly(column, xxh3_64_of(seed.encode()))
+        fill_randomly(column, xxh3_64_of((seed + salt).encode()))
         return column
 
 
@@ -181,28 +195,40 @@ def place_order(orders: Sequence[Order]) -> Call | None:
     return next((each.expression for each in orders if is_call(each.expression, "spatial.distance")), None)
 
 
-def keys_of(orders: Sequence[Order], names: IndexNames, snapshot: IndexSnapshot) -> list[SortKey] | None:
+def is_sorted_by_index(orders: Sequence[Order]) -> bool:
+    """Return whether the index can order by all keys in one call."""
+    return len(orders) <= ORDER_KEYS_MAX and all(is_field(order) or is_id(order.expression) for order in orders)
+
+
+def keys_of(
+    orders: Sequence[Order], names: IndexNames, snapshot: IndexSnapshot, anywhere: Anywhere = only_here
+) -> list[SortKey] | None:
     """The keys as the index takes them; None when it cannot order by all of them in one call."""
-    if len(orders) > ORDER_KEYS_MAX or not all(is_field(order) or is_id(order.expression) for order in orders):
+    if not is_sorted_by_index(orders):
         return None
-    return [key for order in orders if (key := _key_of(order, names, snapshot)) is not None]
+    return [key for order in orders if (key := key_of(order, names, snapshot, anywhere)) is not None]
 
 
-def _key_of(order: Order, names: IndexNames, snapshot: IndexSnapshot) -> SortKey | None:
-    """None for a field that no entry has."""
+def key_of(order: Order, names: IndexNames, snapshot: IndexSnapshot, anywhere: Anywhere) -> SortKey | None:
+    """Return one key as the index takes it, or None for a field that no entry has."""
     collation = ORDER_BY_DIGITS if order.kind is OrderKind.ALPHANUMERIC else 0
     if is_id(order.expression):
         return 0, order.descending, collation | ORDER_BY_ID
     field = names.find_of(order.exact_path or order.expression, exact=order.exact_path is not None)
     if field is None:
         return None
-    if order.kind is OrderKind.STRING and _has_numbers(snapshot, field.number):
+    if order.kind is OrderKind.STRING and anywhere(f"needs texts {field.name}", _has_numbers(snapshot, field.number)):
         collation |= ORDER_BY_TEXT
-    if order.kind in (OrderKind.LONG, OrderKind.DOUBLE) and _is_mixed(snapshot, field.number):
+    if order.kind in (OrderKind.LONG, OrderKind.DOUBLE) and _is_mixed(snapshot, field, anywhere):
         collation |= ORDER_ONLY_NUMBERS
-    if order.nulls == ("first" if order.descending else "last"):
+    if has_high_nulls(order):
         collation |= ORDER_NULLS_HIGH
     return field.number, order.descending, collation
+
+
+def has_high_nulls(order: Order) -> bool:
+    """Return whether null and no value count as greater than all values."""
+    return order.nulls == ("first" if order.descending else "last")
 
 
 def _has_numbers(snapshot: IndexSnapshot, field: int) -> bool:
@@ -210,13 +236,15 @@ def _has_numbers(snapshot: IndexSnapshot, field: int) -> bool:
     return any(snapshot.count_estimate(field, *ends, limit=1) for ends in ((0, None), (None, 0), (False, True)))
 
 
-def _is_mixed(snapshot: IndexSnapshot, field: int) -> bool:
+def _is_mixed(snapshot: IndexSnapshot, field: IndexField, anywhere: Anywhere) -> bool:
     """Whether a field has numbers beside strings or booleans. Terms ascend by kind, so two of them tell."""
-    above = snapshot.terms(field, after=math.inf, limit=1)
-    if not above and not snapshot.count_estimate(field, False, True, limit=1):
+    above = snapshot.terms(field.number, after=math.inf, limit=1)
+    has_others = bool(above or snapshot.count_estimate(field.number, False, True, limit=1))
+    if not has_others and anywhere is only_here:
         return False
-    first = snapshot.terms(field, after=True, limit=1)
-    return bool(first) and isinstance(first[0][0], int | float)
+    first = snapshot.terms(field.number, after=True, limit=1)
+    has_numbers = anywhere(f"{HAS_NUMBERS} {field.name}", bool(first) and isinstance(first[0][0], int | float))
+    return anywhere(f"has others {field.name}", has_others) and has_numbers
 
 
 def is_field(order: Order) -> bool:

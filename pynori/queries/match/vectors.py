@@ -6,7 +6,7 @@ A search keeps the best few of what it is given, so matcher.py runs it after the
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
@@ -65,10 +65,15 @@ class Vectors:
             return NOTHING
         scores: dict[int, float] = {}
         for vector in self._arguments.questions(question, found.name, field):
-            for entry, score in field.search(self._snapshot, vector, count, similarity_min, within, exact).items():
+            nearest = field.search(self._snapshot, vector, count, similarity_min, within, exact)
+            for entry, score in self._among_best(nearest, field, vector, count).items():
                 scores[entry] = max(score, scores.get(entry, score))
         self._words.add_likeness(scores)
         return Matches.of(scores)
+
+    def _among_best(self, nearest: dict[int, float], field: VectorField, vector: bytes, count: int) -> dict[int, float]:
+        """Return those of the nearest entries that count. Only a shard has to leave some out."""
+        return nearest
 
 
 class PlannedSearch:
@@ -136,6 +141,7 @@ class Arguments:
         self._values = values
         self._embedder = embedder
         self._defaults = defaults
+        self._entry_count = snapshot.entry_count
 
     def similarity(self, given: Expression) -> float:
         if self._values.of(given) is None:
@@ -144,7 +150,7 @@ class Arguments:
 
     def count(self, given: Expression) -> int:
         count = self._values.count(given, _CANDIDATES)
-        count = min(self._defaults[1] if count is None else max(1, count), self._snapshot.entry_count)
+        count = min(self._defaults[1] if count is None else max(1, count), self._entry_count)
         if count > limits.VECTOR_CANDIDATES_MAX:
             raise LimitExceeded(f"{SEARCH}() asks for more than VECTOR_CANDIDATES_MAX ({limits.VECTOR_CANDIDATES_MAX})")
         return count
@@ -199,14 +205,11 @@ def fused_ranks(words: FullText, matches: Matches, vector_share: float) -> Colum
     best = order_by_columns(matches, (column,), 0, limits.VECTOR_FUSED_RANKS_MAX).matches()
     scale_column(column, -_TIE_WEIGHT, 0)
     by_words = {entry: score for entry, score in zip(best, words.word_scores(best), strict=True) if score > 0}
-    for scores, share in ((by_words, 1 - vector_share), *((each, vector_share) for each in words.likes)):
-        add_scores(column, matches, {entry: share / (RANK_OFFSET + rank) for entry, rank in _ranked(scores)})
+    add_scores(column, matches, _fused(words.ranks_of(by_words, limits.VECTOR_FUSED_RANKS_MAX), 1 - vector_share))
+    for scores in words.likes:
+        add_scores(column, matches, _fused(words.ranks_of(scores), vector_share))
     return column
 
 
-def _ranked(scores: Mapping[int, float]) -> Iterator[tuple[int, int]]:
-    """Each entry with its rank from 1; equal scores share one."""
-    ranks: dict[float, int] = {}
-    for rank, score in enumerate(sorted(scores.values(), reverse=True), 1):
-        ranks.setdefault(score, rank)
-    return ((entry, ranks[score]) for entry, score in scores.items())
+def _fused(ranks: Mapping[int, int], share: float) -> dict[int, float]:
+    return {entry: share / (RANK_OFFSET + rank) for entry, rank in ranks.items()}

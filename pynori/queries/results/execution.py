@@ -34,7 +34,7 @@ from pynori.queries.results.projection import MetadataOnly, Projector, ScriptRes
 from pynori.queries.results.whole import ScannedResults, WholeResults
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
-from pynori.rql.ast import Query, included
+from pynori.rql.ast import Path, Query, included
 from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.scheduling import gil
 
@@ -125,6 +125,38 @@ class Facts:
     scanned: int | None = None
     capped: int | None = None
     more: dict[str, Any] = field(default_factory=dict)  # Highlightings, Explanations, Timings, counters and the like
+
+    def ending(self, included_paths: Sequence[Path], clock: Clock, began_ms: float) -> dict[str, Any]:
+        """Return the members that follow the results and the includes of any response."""
+        now = wire_time(clock.now())
+        ending: dict[str, Any] = {
+            "TotalResults": self.total,
+            "LongTotalResults": self.total,
+            "SkippedResults": self.skipped,
+            "DurationInMs": int(clock.monotonic_ms() - began_ms),
+            "IncludedPaths": [path.text for path in included_paths] or None,
+            "IndexName": self.index_name,
+            "IndexTimestamp": self.index_time or now,
+            "LastQueryTime": self.query_time or now,
+            "IsStale": self.is_stale,
+            "ResultEtag": self.result_etag,
+            "NodeTag": self.node_tag,
+        }
+        if self.capped is not None:
+            ending["CappedMaxResults"] = self.capped
+        if self.scanned is not None:
+            ending["ScannedResults"] = self.scanned
+        return ending
+
+    def stream_start(self, clock: Clock) -> dict[str, Any]:
+        """Return the members that a streamed response begins with."""
+        return {
+            "ResultEtag": self.result_etag,
+            "IsStale": self.is_stale,
+            "IndexName": self.index_name,
+            "TotalResults": self.total,
+            "IndexTimestamp": self.index_time or wire_time(clock.now()),
+        }
 
 
 class Execution:
@@ -271,12 +303,16 @@ class Execution:
                 self.facts.total = len(self._distinct)
             return
         for row, result in made:
-            self._includes.add(row, result)
-            if self._highlights is not None:
-                self._highlights.add(row.id, row.values_at)
-            if self._explanations is not None:
-                self._explanations.add(row)
+            self._note(row, result)
             yield result
+
+    def _note(self, row: Row, result: bytes) -> None:
+        """Take in what a result of the page adds to the response."""
+        self._includes.add(row, result)
+        if self._highlights is not None:
+            self._highlights.add(row.id, row.values_at)
+        if self._explanations is not None:
+            self._explanations.add(row)
 
     def ids(self) -> Iterator[str]:
         """The id of each document of the page. Usable once. Only a filter reads the documents."""
@@ -485,49 +521,28 @@ class Execution:
         yield b"}," + encode(self._ending())[1:]
 
     def _ending(self) -> dict[str, Any]:
-        facts = self.facts
-        paths = [path.text for path in self._includes.paths]
-        now = wire_time(self._clock.now())
-        ending: dict[str, Any] = {
-            "TotalResults": facts.total,
-            "LongTotalResults": facts.total,
-            "SkippedResults": facts.skipped,
-            "DurationInMs": int(self._clock.monotonic_ms() - self._began_ms),
-            "IncludedPaths": paths or None,
-            "IndexName": facts.index_name,
-            "IndexTimestamp": facts.index_time or now,
-            "LastQueryTime": facts.query_time or now,
-            "IsStale": facts.is_stale,
-            "ResultEtag": facts.result_etag,
-            "NodeTag": facts.node_tag,
-        }
-        values = self._includes.compare_exchange_values()
-        if values is not None:
-            ending["CompareExchangeValueIncludes"] = values
-        if facts.capped is not None:
-            ending["CappedMaxResults"] = facts.capped
-        if facts.scanned is not None:
-            ending["ScannedResults"] = facts.scanned
-        if self._highlights is not None:
-            ending["Highlightings"] = self._highlights.found
-        if self._explanations is not None:
-            ending["Explanations"] = self._explanations.found
-        if self._timings is not None:
-            ending["Timings"] = self._timings.as_json()
+        ending = self.facts.ending(self._includes.paths, self._clock, self._began_ms)
+        ending.update(self._annotations())
         ending.update(self._includes.extension_members(self._snapshot))
-        ending.update(facts.more)
+        ending.update(self.facts.more)
         return ending
+
+    def _annotations(self) -> dict[str, Any]:
+        """Return the members of the response that need no further document."""
+        members: dict[str, Any] = {}
+        if (values := self._includes.compare_exchange_values()) is not None:
+            members["CompareExchangeValueIncludes"] = values
+        if self._highlights is not None:
+            members["Highlightings"] = self._highlights.found
+        if self._explanations is not None:
+            members["Explanations"] = self._explanations.found
+        if self._timings is not None:
+            members["Timings"] = self._timings.as_json()
+        return members
 
     def stream_facts(self) -> dict[str, Any]:
         """What a streamed answer begins with."""
-        facts = self.facts
-        return {
-            "ResultEtag": facts.result_etag,
-            "IsStale": facts.is_stale,
-            "IndexName": facts.index_name,
-            "TotalResults": facts.total,
-            "IndexTimestamp": facts.index_time or wire_time(self._clock.now()),
-        }
+        return self.facts.stream_start(self._clock)
 
     def lines(self) -> Iterator[bytes]:
         """The answer of /streams/queries as lines of JSON."""

@@ -10,12 +10,14 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial, reduce
 from typing import TYPE_CHECKING, Any
 
+import msgspec
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.counters import ALL_COUNTERS, check_included, find_counter, included_counters
+from pynori.documents.counters import ALL_COUNTERS, check_included, included_counters
 from pynori.documents.revisions import included_revisions, moment_ticks
+from pynori.documents.script_extensions import Answers
 from pynori.documents.series.includes import Include, included_series
-from pynori.documents.series.times import Range
+from pynori.documents.series.times import Period, Range
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
 from pynori.queries.json_text import METADATA, cut, decode, encode
@@ -30,6 +32,54 @@ if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
 CounterNames = tuple[str, ...]  # each name once; no names stand for all counters of a document
+
+
+class WantedSeries(msgspec.Struct, array_like=True, frozen=True):
+    """An `Include` of one document, in a form that can be sent to another node."""
+
+    id: str
+    name: str
+    range: Range | None
+    period: Period | None
+    last_count: int
+
+    @classmethod
+    def of(cls, id: str, include: Include) -> WantedSeries:
+        part = include.part
+        range = part if isinstance(part, Range) else None
+        period = part if isinstance(part, Period) else None
+        return cls(id, include.name, range, period, part if isinstance(part, int) else 0)
+
+    @property
+    def include(self) -> Include:
+        return Include(self.name, self.range or self.period or self.last_count)
+
+
+class WantedRevisions(msgspec.Struct, array_like=True):
+    """The revisions with some change vectors, and those that some documents had at a time in ticks."""
+
+    change_vectors: list[str]
+    ids: list[str]
+    before: int | None
+
+
+class WantedExtensions(msgspec.Struct, array_like=True):
+    """The extensions that results include, for a sharded database to read where they are. None: none of that kind."""
+
+    counters: dict[str, CounterNames] | None = None
+    series: list[WantedSeries] | None = None
+    revisions: WantedRevisions | None = None
+
+    def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
+        """Return the members that the response gets. The snapshot must have all documents that are named."""
+        members: dict[str, Any] = {}
+        if self.counters is not None:
+            members |= _counter_members(snapshot, self.counters)
+        if self.series is not None:
+            members |= included_series(snapshot, [(wanted.id, wanted.include) for wanted in self.series])
+        if (revisions := self.revisions) is not None:
+            members |= included_revisions(snapshot, revisions.change_vectors, revisions.ids, revisions.before)
+        return members
 
 
 def _is_own(path: Path | None, query: Query) -> bool:
@@ -51,20 +101,20 @@ def owner_ids(row: Row, path: Path | None, query: Query) -> list[str]:
     return [each for each in found if isinstance(each, str) and each]
 
 
-def counter_getter(call: Call, query: Query, values: Values) -> Callable[[Row], bytes]:
+def counter_getter(call: Call, query: Query, values: Values, answers: Answers) -> Callable[[Row], bytes]:
     """What gives the JSON of a selected counter. Raises InvalidQuery."""
     *before, last = call.arguments
     owner = before[0] if before else None
     if owner is not None and not isinstance(owner, Path):
         raise misused(call)
     name = last.text if isinstance(last, Path) else values.text(last, "the name of a counter")
+    read = answers[call.name]
+    missing = b"{}" if call.name == "counterRaw" else b"null"
 
     def get(row: Row) -> bytes:
         ids = owner_ids(row, owner, query)
-        found = find_counter(row.snapshot, ids[0], name) if ids else None
-        if call.name == "counterRaw":
-            return encode({} if found is None else found.shares)
-        return encode(None if found is None else found.value)
+        found = read(row.snapshot, ids[0], name) if ids else None
+        return missing if found is None else encode(found)
 
     return get
 
@@ -81,7 +131,7 @@ def read_counter_includes(calls: Sequence[Call], query: Query, values: Values) -
         wanted.append((owner, () if ALL_COUNTERS in names else tuple(dict.fromkeys(map(str, names)))))
     own_names = None
     if all(_is_own(owner, query) for owner, _ in wanted):
-        own_names = reduce(_join_names, [names for _, names in wanted])
+        own_names = reduce(join_names, [names for _, names in wanted])
     return partial(CounterIncludes, query, wanted, own_names)
 
 
@@ -110,14 +160,20 @@ class CounterIncludes:
                 for id in owner_ids(row, owner, self._query):
                     earlier_names = self._names.setdefault(id, names)
                     if earlier_names is not names:
-                        self._names[id] = _join_names(earlier_names, names)
+                        self._names[id] = join_names(earlier_names, names)
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
-        names = self._names.copy()
-        return {"CounterIncludes": included_counters(snapshot, names), "IncludedCounterNames": names}
+        return _counter_members(snapshot, self._names.copy())
+
+    def describe(self, wanted: WantedExtensions) -> None:
+        wanted.counters = self._names
 
 
-def _join_names(earlier: CounterNames, later: CounterNames) -> CounterNames:
+def _counter_members(snapshot: DocumentSnapshot, names: dict[str, CounterNames]) -> dict[str, Any]:
+    return {"CounterIncludes": included_counters(snapshot, names), "IncludedCounterNames": names}
+
+
+def join_names(earlier: CounterNames, later: CounterNames) -> CounterNames:
     if not earlier or not later:
         return ()
     return tuple(dict.fromkeys(earlier + later))
@@ -176,6 +232,9 @@ class RevisionIncludes:
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         return included_revisions(snapshot, self._change_vectors, self._ids, self._before)
 
+    def describe(self, wanted: WantedExtensions) -> None:
+        wanted.revisions = WantedRevisions(list(self._change_vectors), list(self._ids), self._before)
+
 
 def read_series_includes(calls: Sequence[Call], query: Query, values: Values) -> Callable[[], SeriesIncludes]:
     """Read the arguments of `include timeseries()`, and return a function that begins to collect those ranges."""
@@ -201,6 +260,9 @@ class SeriesIncludes:
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         return included_series(snapshot, self._wanted)
+
+    def describe(self, wanted: WantedExtensions) -> None:
+        wanted.series = [WantedSeries.of(id, include) for id, include in self._wanted]
 
 
 def _include_of(call: Call, values: Values) -> tuple[Path | None, Include]:

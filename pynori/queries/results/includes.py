@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
@@ -21,6 +22,7 @@ from pynori.queries.json_text import RawObject, cut, decode, fields_of, quoted, 
 from pynori.queries.match.rows import Row
 from pynori.queries.results.extensions import (
     RevisionIncludes,
+    WantedExtensions,
     read_counter_includes,
     read_revision_includes,
     read_series_includes,
@@ -31,7 +33,9 @@ from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot
+    from pynori_core.documents import DocumentSnapshot, StoredDocument
+
+    from pynori.documents.neighbours import ForeignDocument
 
 AFFIXED = re.compile(r"(?P<path>[^({]+)(?:\((?P<prefix>.*)\)|\[\{0\}(?P<suffix>.*)\])")
 _items_of = msgspec.json.Decoder(list[msgspec.Raw]).decode
@@ -45,6 +49,9 @@ class ExtensionIncludes(Protocol):
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         """The members that the answer gets."""
+
+    def describe(self, wanted: WantedExtensions) -> None:
+        """Enter what `members` would read."""
 
 
 BeginExtension = Callable[[], ExtensionIncludes]
@@ -183,6 +190,24 @@ class Includes:
 
     def extension_members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         """The members of the answer for what the results' documents carry."""
+        members: dict[str, Any] = {}
+        for extension in self._all_extensions():
+            members |= extension.members(snapshot)
+        return members
+
+    def wanted_extensions(self) -> WantedExtensions:
+        """Return what `extension_members` would read."""
+        wanted = WantedExtensions()
+        for extension in self._all_extensions():
+            extension.describe(wanted)
+        return wanted
+
+    def wanted_ids(self) -> tuple[list[str], list[str]]:
+        """Return the ids of the documents to include, and in lower case those of the results that need not be."""
+        self._take_from_scripts()
+        return list(self._ids.values()), list(self._results)
+
+    def _all_extensions(self) -> Iterable[ExtensionIncludes]:
         extensions = self._extensions
         if self._by_scripts and any(kind == "revisions" for kind, _ in self._by_scripts):
             extensions = dict(extensions)
@@ -190,10 +215,7 @@ class Includes:
             assert isinstance(revisions, RevisionIncludes)
             revisions.add_from_scripts(self._by_scripts)
             extensions["revisions"] = revisions
-        members: dict[str, Any] = {}
-        for extension in extensions.values():
-            members |= extension.members(snapshot)
-        return members
+        return extensions.values()
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         """Return the members of the response for both extensions and compare-exchange values."""
@@ -209,28 +231,34 @@ class Includes:
         self._check()
 
     def _check(self) -> None:
-        if len(self._ids) > QUERY_INCLUDED_DOCUMENTS_MAX:
-            name = f"QUERY_INCLUDED_DOCUMENTS_MAX ({QUERY_INCLUDED_DOCUMENTS_MAX})"
-            raise LimitExceeded(f"the query includes more documents than {name}")
+        check_included_count(len(self._ids))
 
     def write(self, snapshot: DocumentSnapshot) -> Iterator[bytes]:
         """The properties of `Includes`, without its braces."""
         self._take_from_scripts()
+        read = partial(snapshot.get, conflict_raises=True)
         separator = b""
         for lowered, id in self._ids.items():
-            if lowered in self._results:
-                continue
-            try:
-                found = snapshot.get(id, conflict_raises=True)
-            except ConflictError:
-                # Node's client demands a change vector before it looks at the mark.
-                included = b'{"@metadata":{"@id":%b,"@change-vector":"","@conflict":true}}' % quoted(id)
-            else:
-                if found is None:
-                    continue
-                id, included = found.id, found.json  # as it was saved, whoever names it
-            yield separator + quoted(id) + b":" + included
-            separator = b","
+            if lowered not in self._results and (member := included_member(id, read)):
+                yield separator + member
+                separator = b","
+
+
+def check_included_count(count: int) -> None:
+    """Raise LimitExceeded if a query includes too many documents."""
+    if count > QUERY_INCLUDED_DOCUMENTS_MAX:
+        name = f"QUERY_INCLUDED_DOCUMENTS_MAX ({QUERY_INCLUDED_DOCUMENTS_MAX})"
+        raise LimitExceeded(f"the query includes more documents than {name}")
+
+
+def included_member(id: str, read: Callable[[str], StoredDocument | ForeignDocument | None]) -> bytes:
+    """Return the property of `Includes` for a document, or nothing if it is missing. `read` raises at a conflict."""
+    try:
+        found = read(id)
+    except ConflictError:
+        # Node's client demands a change vector before it looks at the mark.
+        return b'%b:{"@metadata":{"@id":%b,"@change-vector":"","@conflict":true}}' % (quoted(id), quoted(id))
+    return b"" if found is None else quoted(found.id) + b":" + found.json  # as it was saved, whoever names it
 
 
 def ids_at(fields: RawObject, parts: tuple[str, ...]) -> list[str]:

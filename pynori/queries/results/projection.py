@@ -13,6 +13,7 @@ from typing import Final, Protocol
 
 import msgspec
 
+from pynori.documents.script_extensions import ANSWERS, Answers
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import count_field, sum_field
 from pynori.queries import values
@@ -117,6 +118,7 @@ class Sources(msgspec.Struct, frozen=True):
     # The metadata has only `@projection`. For `distinct`, that makes equal results equal texts.
     bare_metadata: bool = False
     omits_missing: bool = False  # every field that a document lacks is left out; else only those with the alias
+    answers: Answers | None = None  # how counters are read, if some may be in other shards
 
     def metadata(self, row: Row) -> bytes:
         """The metadata of a projection: `@projection`, and its document's own."""
@@ -383,7 +385,7 @@ class Fields:
         return lambda row: constant
 
     def _counter_getter(self, call: Call) -> Getter:
-        return counter_getter(call, self._query, self._sources.values)
+        return counter_getter(call, self._query, self._sources.values, self._sources.answers or ANSWERS)
 
     def _score_getter(self, call: Call) -> Getter:
         return lambda row: encode(row.score)

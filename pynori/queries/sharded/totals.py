@@ -1,0 +1,51 @@
+"""Numbers and lists about the indexes of all shards, such as the number of entries that have a word.
+
+A shard cannot know in advance which totals a query needs, so it runs the query and notes its share of each total that
+it misses. The orchestrator adds the shares up and runs the query again, until no shard misses one. Most queries need
+none, and run once. A total that depends on another one takes a further round.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Final
+
+Shares = dict[str, Any]  # numbers and lists, by the names of their totals
+OPTIONAL: Final = "?"  # begins the name of a total that is used only together with others, and causes no further round
+
+
+class Totals:
+    """The totals of one round on one shard."""
+
+    __slots__ = ("known", "shard_number", "shares")
+
+    def __init__(self, known: Mapping[str, Any], shard_number: int) -> None:
+        self.known = known
+        self.shard_number = shard_number
+        self.shares: Shares = {}
+
+    def sum(self, name: str, own: int) -> int:
+        """Return the sum of a number over all shards, or `own` if it is not known yet."""
+        self.shares[name] = own
+        return max(own, int(self.known.get(name, 0)))  # the index may have grown since the last round
+
+    def gather(self, name: str, own: list[Any]) -> list[Any] | None:
+        """Return the items of all shards, or None if they are not known yet."""
+        self.shares[name] = own
+        return self.known.get(name)
+
+
+def add_up(shares_of_shards: Iterable[Shares]) -> Shares:
+    totals: Shares = {}
+    for shares in shares_of_shards:
+        for name, share in shares.items():
+            if name in totals:
+                totals[name] += share
+            else:
+                totals[name] = share
+    return totals
+
+
+def were_missed(totals: Shares, known: Mapping[str, Any]) -> bool:
+    """Return whether a round has needed a total that it did not know. One of zero or without items does not count."""
+    return any(total and name not in known and not name.startswith(OPTIONAL) for name, total in totals.items())
