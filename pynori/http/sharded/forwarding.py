@@ -247,7 +247,17 @@ class _SentBody(BodyStream):
         self._items = items
 
     async def read(self) -> bytes:
-        piece: bytes = await anext(self._items, b"")
+        """Return the next piece. `fail`, with which a killed operation ends its request, interrupts the wait."""
+        pull = asyncio.ensure_future(anext(self._items, b""))
+        self._waiter = asyncio.get_running_loop().create_future()
+        try:
+            if self._failure is None:
+                await asyncio.wait((pull, self._waiter), return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            pull.cancel()
+        if self._failure is not None:
+            raise self._failure
+        piece: bytes = pull.result()
         if not piece:
             self.end()
         return piece
