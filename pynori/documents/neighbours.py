@@ -7,13 +7,14 @@ error for any other id. Code that may need such a document reads it through one 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar
 
 import msgspec
 from pynori_core.base import ConflictError
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
 
+from pynori.documents.foreign_rows import ForeignRow, ShardImports
 from pynori.errors import WrongShard
 
 Result = TypeVar("Result")
@@ -52,6 +53,10 @@ class Neighbours(Protocol):
     @property
     def holds(self) -> Holds:
         """A function that tells whether this shard holds an id. Its results never change. Any thread may call it."""
+
+    @property
+    def imports(self) -> ShardImports:
+        """The calls that only imports make."""
 
     def lets_pass(self, batch: Batch) -> bool:
         """Return whether a batch can go straight to this instance's writer."""
@@ -167,6 +172,11 @@ class BlockingReads:
 
     def has_prefix(self, prefix: str) -> bool:
         return self._wait_for(self.neighbours.has_prefix(prefix))
+
+    def read_rows(
+        self, id: str | None, read: str, arguments: Sequence[Any], options: Mapping[str, Any]
+    ) -> list[ForeignRow]:
+        return self._wait_for(self.neighbours.imports.read_rows(id, read, arguments, options))
 
     def _wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
         if asyncio._get_running_loop() is self._loop:

@@ -6,7 +6,7 @@ The contents of attachments follow the items that name them, so the target does 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from typing import Annotated
 
@@ -62,9 +62,12 @@ def parcel_after(store: DocumentStore, etag: int) -> bytes:
     return msgspec.msgpack.encode(parcel)
 
 
-def given_numbers(store: DocumentStore) -> dict[str, int]:
-    """By the HiLo tag of each collection, the highest number that this instance has given away."""
-    tags = {id_prefix(name)[:-1] for name, _, _, _ in store.collections()}
+def given_numbers(store: DocumentStore, collections: Iterable[str] = ()) -> dict[str, int]:
+    """By the HiLo tag of each collection, the highest number that this instance has given away.
+
+    collections: further ones, which other shards have.
+    """
+    tags = {id_prefix(name)[:-1] for name in (*collections, *(name for name, _, _, _ in store.collections()))}
     fitting = (tag for tag in tags if len((POSITION_PREFIX + tag).encode()) <= limits.COLLECTION_NAME_SIZE_MAX)
     return {tag: store.position(POSITION_PREFIX + tag) for tag in fitting}
 

@@ -7,7 +7,7 @@ that the caller has its turn.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 
 import msgspec
@@ -42,6 +42,7 @@ from pynori.dumps.segments import WIDTH_MAX, segments_of, share_tags
 from pynori.dumps.selection import Selection
 from pynori.text.filters import lower
 
+ITEM_SECTIONS = ("Docs", "RevisionDocuments", "Tombstones", "Conflicts", "CounterGroups", "TimeSeries")
 _LISTS = {"Attachments": "@attachments", "CounterGroups": "@counters", "TimeSeries": "@timeseries"}
 _GROUP_COUNTERS = 16  # RavenDB keeps its groups of counters small
 _PAGE_REVISIONS = 4  # each may be a large document
@@ -56,8 +57,14 @@ class ItemExport:
     """Raises: JavaScriptError when the script does not compile. The methods raise the engine's errors too."""
 
     def __init__(
-        self, database: Database, snapshot: DocumentSnapshot, options: DumpOptions, result: DumpResult
+        self,
+        database: Database,
+        snapshot: DocumentSnapshot,
+        options: DumpOptions,
+        result: DumpResult,
+        collections: Sequence[str] = (),
     ) -> None:
+        """collections: in a shard, the names of those that any shard has."""
         self._database = database
         self._snapshot = snapshot
         self._options = options
@@ -65,7 +72,7 @@ class ItemExport:
         self._selection = Selection(database, options, result.clock)
         self._written: set[Content] = set()
         self._skipped = defaultdict[int, int](int)  # bitmaps of the etags of documents; what they carry stays here too
-        self._ranges = range_documents(database.store, snapshot, options)
+        self._ranges = range_documents(database, snapshot, options, collections)
         self._unlisted = [name for type_name, name in _LISTS.items() if type_name not in options.types]
         # A document without any of these words is written as it is.
         words = {"@attachments", EXPORT_TYPE, "Artificial, ", *self._unlisted}
@@ -76,6 +83,11 @@ class ItemExport:
         }
         words.update(filter(asked.get, asked))
         self._marks = [b""] if options.script else [word.encode() for word in words]
+
+    def sections(self) -> dict[str, Iterator[bytes]]:
+        """Return the pieces of each section by its name. They have to be read in this order."""
+        methods = (self.documents, self.revisions, self.tombstones, self.conflicts, self.counters, self.series)
+        return {name: method() for name, method in zip(ITEM_SECTIONS, methods, strict=True)}
 
     def documents(self) -> Iterator[bytes]:
         snapshot, options = self._snapshot, self._options

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gzip
 import io
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack
 from typing import Any
 
@@ -37,12 +37,19 @@ def export_pieces(
     database: Database, snapshot: DocumentSnapshot, catalog: Catalog, options: DumpOptions, result: DumpResult
 ) -> Iterator[bytes]:
     """The bytes of the file. Each step blocks for a short while, and may give b"". Raises: PynoriError, EngineError."""
+    yield from file_pieces(ItemExport(database, snapshot, options, result).sections(), catalog, options, result)
+
+
+def file_pieces(
+    items: Mapping[str, Iterator[bytes]], catalog: Catalog, options: DumpOptions, result: DumpResult
+) -> Iterator[bytes]:
+    """Return the bytes of a file like `export_pieces`, from sections like those of `ItemExport.sections`."""
     file = io.BytesIO()
     with ExitStack() as layers:
         below: Any = file if options.key is None else layers.enter_context(SealedWriter(file, options.key))
         packer = gzip.GzipFile("", "wb", 1, below, 0) if options.is_gzip else zstd.ZstdFile(below, "w", options=_ZSTD)
         layers.enter_context(packer)
-        for text in _gathered(_text(ItemExport(database, snapshot, options, result), catalog, options, result)):
+        for text in gathered(_text(items, catalog, options, result)):
             packer.write(text)
             yield file.getvalue()
             file.truncate(file.seek(0))
@@ -50,7 +57,7 @@ def export_pieces(
     yield file.getvalue()
 
 
-def _gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:
+def gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:
     held, size_bytes = [], 0
     for piece in pieces:
         held.append(piece)
@@ -61,7 +68,9 @@ def _gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:
     yield b"".join(held)
 
 
-def _text(items: ItemExport, catalog: Catalog, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
+def _text(
+    items: Mapping[str, Iterator[bytes]], catalog: Catalog, options: DumpOptions, result: DumpResult
+) -> Iterator[bytes]:
     def pairs(kind: str, values: Iterable[tuple[str, str]]) -> Iterator[bytes]:
         for key, value in values:
             result.count(kind, 1, len(value))
@@ -72,16 +81,16 @@ def _text(items: ItemExport, catalog: Catalog, options: DumpOptions, result: Dum
         if kind in options.types:
             result.leave_out(kind, f"any deletions of {what}", "an export contains only the tombstones of documents")
     sections = {
-        "Docs": items.documents(),
-        "RevisionDocuments": items.revisions(),
-        "Tombstones": items.tombstones(),
-        "Conflicts": items.conflicts(),
+        "Docs": items["Docs"],
+        "RevisionDocuments": items["RevisionDocuments"],
+        "Tombstones": items["Tombstones"],
+        "Conflicts": items["Conflicts"],
         "Indexes": _indexes(catalog, options, result),
         "Identities": pairs("Identities", ((name, str(last)) for name, last in catalog.identities.items())),
         "CompareExchange": pairs("CompareExchange", ((key, json.decode()) for key, json in catalog.values)),
-        "CounterGroups": items.counters(),
+        "CounterGroups": items["CounterGroups"],
         "Subscriptions": _subscriptions(catalog, result),
-        "TimeSeries": items.series(),
+        "TimeSeries": items["TimeSeries"],
     }
     for name, pieces in sections.items():
         # Behind the documents, or RavenDB would add revisions; before the conflicts, or it would resolve them.

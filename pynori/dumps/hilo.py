@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-import msgspec
-from pynori_core.documents import DocumentSnapshot, DocumentStore
+from collections.abc import Sequence
 
+import msgspec
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.database import Database
 from pynori.documents.numbers import ID_PREFIX, id_prefix
 from pynori.documents.revisions import members_of
 from pynori.documents.transfer import given_numbers
@@ -18,16 +21,23 @@ def highest_number(document: bytes) -> int:
     return int(text) if text.isdigit() and len(text) < 20 else 0
 
 
-def range_documents(store: DocumentStore, snapshot: DocumentSnapshot, options: DumpOptions) -> dict[str, bytes]:
+def range_documents(
+    database: Database, snapshot: DocumentSnapshot, options: DumpOptions, collections: Sequence[str]
+) -> dict[str, bytes]:
     """By their id in lower case: those that an export adds, or writes in the place of the stored ones.
 
     A folder counts its ids without such documents, and an export of some collections needs theirs.
+    A shard gets the `collections` of all shards, and returns only the documents that belong to it.
     """
-    tags = {id_prefix(name)[:-1] for name, *_ in snapshot.collections() if options.has_collection(name)}
+    names = (*collections, *(name for name, *_ in snapshot.collections()))
+    tags = {id_prefix(name)[:-1] for name in names if options.has_collection(name)}
+    neighbours = database.neighbours
     found = {}
-    for tag, number in sorted(given_numbers(store).items()):
+    for tag, number in sorted(given_numbers(database.store, collections).items()):
         id = ID_PREFIX + tag
         if tag not in tags or len(id.encode()) > ID_SIZE_BYTES_MAX:
+            continue
+        if neighbours is not None and not neighbours.holds(id):
             continue
         stored = snapshot.get(id)
         if number > (0 if stored is None else highest_number(stored.json)):

@@ -33,7 +33,7 @@ class ContentImport:
             self._upload(pieces)
         elif data := b"".join(pieces):
             command = ExtensionCommand(Kind.CONTENT, content.digest.hex(), content.digest + CHUNK_NUMBER.pack(0) + data)
-            self._writes.add(Write(kind, f"the content {content.hash}", command.add))
+            self._writes.add(Write(kind, f"the content {content.hash}", command.add, is_content=True))
         if len(self._recent) >= limits.DUMP_CONTENTS_KNOWN_MAX:
             self._writes.settle()
             self._recent.clear()
@@ -61,12 +61,19 @@ class ContentImport:
         found = []
         for each in (metadata.attachments or ()) if self._is_wanted else ():
             self._writes.result.count_attachment(kind, each.size)
-            if each.content in self._recent or self._is_stored(each.content):
+            if each.content in self._recent or self._is_stored(each.content) or self._copy(each.content):
                 found.append(replace(each, content_type=each.content_type or ""))
             else:
                 what = f"attachment '{each.name}' of '{metadata.id}'"
                 self._writes.result.leave_out(kind, what, "the dump does not contain its content")
         return found
+
+    def _copy(self, content: Content) -> bool:
+        """Copy a content from another shard, and return whether one had it."""
+        if (neighbours := self._writes.database.neighbours) is None:
+            return False
+        self._writes.on_loop(partial(neighbours.imports.copy_contents, [content]))
+        return self._is_stored(content)
 
     def _is_stored(self, content: Content) -> bool:
         with closing(self._writes.database.snapshot()) as snapshot:

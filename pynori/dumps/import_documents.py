@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from contextlib import closing
 from functools import partial
 
 from pynori_core.bulk import add_dumped, object_end
@@ -10,6 +9,7 @@ from pynori_core.bulk import add_dumped, object_end
 from pynori import limits
 from pynori.documents.attachments import put_attachment
 from pynori.documents.database import Batch
+from pynori.documents.export.lookups import snapshot_with
 from pynori.documents.kinds import Flag
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.uploads import Upload
@@ -80,13 +80,13 @@ class DocumentImport:
         """Its counters and time series come later, and must not reach a stored document of the same id."""
         self._writes.result.skip(KIND)
         if metadata.has_flag("HasCounters") or metadata.has_flag("HasTimeSeries"):
-            with closing(self._writes.database.snapshot()) as snapshot:
+            with snapshot_with(self._writes.database, metadata.id) as snapshot:
                 if snapshot.head(metadata.id) is not None:
                     self._writes.spared.add(lower(metadata.id))
 
     def _takes(self, metadata: Metadata, json: bytes) -> bool:
         if metadata.collection == "@hilo" and metadata.id.lower().startswith(ID_PREFIX.lower()):
-            with closing(self._writes.database.snapshot()) as snapshot:
+            with snapshot_with(self._writes.database, metadata.id) as snapshot:
                 present = snapshot.get(metadata.id)
             if present is not None and highest_number(present.json) > highest_number(json):
                 return False
@@ -138,6 +138,6 @@ class DocumentImport:
         """Remember the id if a later section could write to it. Counters and time series need a stored document."""
         if not metadata.id or len(metadata.id.encode()) > limits.ID_SIZE_BYTES_MAX:
             return
-        with closing(self._writes.database.snapshot()) as snapshot:
+        with snapshot_with(self._writes.database, metadata.id) as snapshot:
             if metadata.has_flag("HasRevisions") or snapshot.newest(metadata.id) is not None:
                 self._writes.refused.add(lower(metadata.id))

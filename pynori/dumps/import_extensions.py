@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections import Counter
-from contextlib import closing
+
+from pynori_core.documents import StreamItem
 
 from pynori import limits
 from pynori.documents.counters import CounterAction, CounterOperation, counter_command
+from pynori.documents.export.lookups import head_of, snapshot_with
 from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.names import find_named
 from pynori.documents.series.commands import SeriesChange, bounds_of, is_incremental
@@ -25,6 +27,7 @@ class ExtensionImport:
         self._writes = writes
         self._first_etag = writes.database.last_etag + 1
         self._shares = Counter[tuple[str, str]]()  # by id and name
+        self._last_begun: set[tuple[str, str]] = set()  # the counters of the last step of shares
         self._has_segments = False
 
     def _takes(self, kind: str, id: str, count: int, size_bytes: int, is_deletion: bool = False) -> bool:
@@ -32,7 +35,7 @@ class ExtensionImport:
         options, result = self._writes.options, self._writes.result
         result.count(kind, count, size_bytes)
         self._writes.require_accepted(id)
-        owner = self._writes.database.head(id)
+        owner = head_of(self._writes.database, id)
         is_filtered = options.looks_at_documents or options.collections or not options.include_archived
         if owner is None and not is_deletion and not is_filtered:
             raise InvalidArgument("its document is missing")
@@ -68,15 +71,25 @@ class ExtensionImport:
         """The first share of a counter replaces its value, and the later ones add to it."""
         shares, self._shares, begun = self._shares, Counter(), set()
         for (id, name), value in shares.items():
-            with closing(self._writes.database.snapshot()) as snapshot:
+            with snapshot_with(self._writes.database, id) as snapshot:
                 row = find_named(snapshot, Kind.COUNTER, id, name)
             operations = [(CounterAction.INCREMENT, name, value)]
-            if row is not None and row.etag < self._first_etag and (id, lower(name)) not in begun:
+            if row is not None and self._is_from_before(row) and (id, lower(name)) not in begun:
                 operations.insert(0, (CounterAction.DELETE, name, 0))
             begun.add((id, lower(name)))
             with self._writes.item("Counters", f"counter '{name}' of '{id}'"):
                 self._add("Counters", f"counter '{name}'", counter_command(id, operations))
         self._writes.settle()
+        self._last_begun = begun
+
+    def _is_from_before(self, counter: StreamItem) -> bool:
+        """Return whether a stored counter is older than this import.
+
+        Shards have etags of their own. But the shares of one counter follow each other, so they span at most two steps.
+        """
+        if self._writes.database.neighbours is None:
+            return counter.etag < self._first_etag
+        return (lower(counter.id), counter.name.decode()) not in self._last_begun
 
     def add_deleted_range(self, text: bytes) -> None:
         kind, deleted = "TimeSeriesDeletedRanges", decoded(text, DeletedRange)

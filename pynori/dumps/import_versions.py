@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import base64
 import re
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Sequence
 from functools import partial
 
 from pynori_core.documents import DocumentSnapshot, StreamItem
 
 from pynori import limits
-from pynori.documents.attachments import delete_attachment, find_attachment
+from pynori.documents.attachments import Attachment, delete_attachment
+from pynori.documents.contents import Content
 from pynori.documents.counters import CounterAction, counter_command
 from pynori.documents.database import Batch
 from pynori.documents.export.frames import add_items
+from pynori.documents.export.lookups import snapshot_with
 from pynori.documents.export.versions import conflict_item, revision_item, with_metadata
-from pynori.documents.kinds import ExtensionCommand, Flag
+from pynori.documents.kinds import ExtensionCommand, Flag, Kind
+from pynori.documents.names import find_named
 from pynori.documents.revisions import delete_revisions, history, is_deletion, moment_ticks
 from pynori.dumps.elements import ConflictVersion, Tombstone, decoded, metadata_of
 from pynori.dumps.import_contents import ContentImport
@@ -39,8 +41,8 @@ def _vector_of(text: str) -> str:
     )
 
 
-def _write_of(kind: str, what: str, item: bytes) -> Write:
-    return Write(kind, what, partial(add_items, items=[item]))
+def _write_of(kind: str, what: str, item: bytes, contents: Sequence[Content] = ()) -> Write:
+    return Write(kind, what, partial(add_items, items=[item]), items=[item], contents=contents)
 
 
 class VersionImport:
@@ -78,6 +80,11 @@ class VersionImport:
         item = revision_item(
             json, metadata.id, vector, ticks, metadata.collection_name, metadata.flags or "", bool(attachments)
         )
+        if attachments:  # only the shard of this revision needs its contents
+            self.flush_revisions()
+            contents = [attachment.content for attachment in attachments]
+            self._writes.add(_write_of("RevisionDocuments", f"a revision of '{metadata.id}'", item, contents))
+            return
         self._revisions.append((metadata.id, item))
         self._revisions_bytes += len(item)
         if self._revisions_bytes >= limits.CHUNK_SIZE_BYTES:
@@ -91,7 +98,9 @@ class VersionImport:
 
         if revisions:
             items = [item for _, item in revisions]
-            self._writes.add(Write("RevisionDocuments", "revisions", partial(add_items, items=items), each))
+            self._writes.add(
+                Write("RevisionDocuments", "revisions", partial(add_items, items=items), each, items=items)
+            )
 
     def add_conflict(self, text: bytes) -> None:
         """Store or queue one version of a document in conflict.
@@ -108,7 +117,7 @@ class VersionImport:
             what = f"attachment '{attachment.name}' of '{version.id}'"
             self._writes.result.leave_out("Conflicts", what, "a dump lacks the attachments of documents in conflict")
         ticks = moment_ticks(version.last_modified, "'LastModified'")
-        with closing(self._writes.database.snapshot()) as snapshot:
+        with snapshot_with(self._writes.database, version.id) as snapshot:
             vector, archived = _vector_of(version.change_vector), json is not None and "Archived" in str(version.flags)
             item = conflict_item(snapshot, json, version.id, vector, ticks, collection, archived)
         write = _write_of("Conflicts", f"a version of '{version.id}'", item)
@@ -132,12 +141,14 @@ class VersionImport:
             return
         if len(tombstone.key.partition(_SEPARATOR)[0].encode()) > limits.ID_SIZE_BYTES_MAX:
             return  # nothing here has such an id
-        with closing(self._writes.database.snapshot()) as snapshot:
-            if tombstone.type == "Document":
+        if tombstone.type == "Document":
+            with snapshot_with(self._writes.database, id_prefix + tombstone.key) as snapshot:
                 add = self._deletion(snapshot, id_prefix + tombstone.key, tombstone)
-            else:
+        else:
+            owner = None if tombstone.type == "Revision" else tombstone.key.partition(_SEPARATOR)[0]
+            with snapshot_with(self._writes.database, owner) as snapshot:
                 command = self._removal(snapshot, tombstone)
-                add = None if command is None else command.add
+            add = None if command is None else command.add
         if add is not None:
             self._writes.add(Write("Tombstones", f"the deletion of '{tombstone.key}'", add))
 
@@ -174,7 +185,8 @@ class VersionImport:
             return counter_command(id, [(CounterAction.DELETE, rest[0], 0)])
         # A replaced attachment leaves a tombstone too, so delete only one with the tombstone's hash and content type.
         # The key of a document's attachment is id, "d", name, hash, type.
-        attachment = find_attachment(snapshot, id, rest[1]) if rest[0] == "d" and len(rest) == 4 else None
+        row = find_named(snapshot, Kind.ATTACHMENT, id, rest[1]) if rest[0] == "d" and len(rest) == 4 else None
+        attachment = None if row is None else Attachment.of(row.body, row.change_vector)
         if attachment is None or [attachment.content.hash, lower(attachment.content_type)] != rest[2:]:
             return None
         return delete_attachment(id, attachment.name)

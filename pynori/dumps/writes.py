@@ -8,9 +8,11 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import contextmanager
+from functools import partial
 from typing import NamedTuple
 
 from pynori import limits
+from pynori.documents.contents import Content
 from pynori.documents.database import Batch, Database
 from pynori.documents.kinds import Flag
 from pynori.dumps.options import DumpOptions
@@ -26,6 +28,8 @@ class Write(NamedTuple):
     """kind, what: for the result. instead: what is tried when it is refused, such as its parts.
 
     on_left_out: called if it is refused and has nothing to try instead.
+    items: those that `add` adds, with the `contents` that they name. They take a way of their own to other shards.
+    is_content: it stores the bytes of an attachment.
     """
 
     kind: str
@@ -33,6 +37,9 @@ class Write(NamedTuple):
     add: Callable[[Batch], object]
     instead: Callable[[], Sequence[Write]] | None = None
     on_left_out: Callable[[], None] | None = None
+    items: Sequence[bytes] = ()
+    contents: Sequence[Content] = ()
+    is_content: bool = False
 
 
 class Writes:
@@ -91,7 +98,7 @@ class Writes:
     def _send(self) -> None:
         self._wait()
         if self._writes:
-            self._sent = self._sender.submit(self._submit, self.batch), self._writes
+            self._sent = self._sender.submit(self._submit, self.batch, self._writes), self._writes
         self.batch, self._writes = Batch(), []
 
     def _wait(self) -> None:
@@ -102,16 +109,29 @@ class Writes:
             except REFUSALS as error:
                 self._refused(writes, error)
 
-    def _submit(self, batch: Batch) -> None:
-        self.on_loop(lambda: self.database.submit(batch, skips_validation=self.options.is_restore))
+    def _submit(self, batch: Batch, writes: Sequence[Write]) -> None:
+        """Store some writes, of which `batch` has the commands."""
+        neighbours = self.database.neighbours
+        if neighbours is None or not any(write.items or write.is_content for write in writes):
+            self._submit_batch(batch)
+            return
+        # Other shards copy the contents that they need from this one, so those have to be stored first.
+        self._submit_batch(_batch_of([write for write in writes if write.is_content]))
+        self._submit_batch(_batch_of([write for write in writes if not write.is_content and not write.items]))
+        plain_items = [item for write in writes if not write.contents for item in write.items]
+        self.on_loop(partial(neighbours.imports.store_items, plain_items, ()))
+        for write in writes:
+            if write.contents:
+                self.on_loop(partial(neighbours.imports.store_items, write.items, write.contents))
+
+    def _submit_batch(self, batch: Batch) -> None:
+        if len(batch):
+            self.on_loop(lambda: self.database.submit(batch, skips_validation=self.options.is_restore))
 
     def _store(self, writes: Sequence[Write]) -> None:
-        batch = Batch()
         try:
-            for write in writes:
-                _add(batch, write)
             if writes:
-                self._submit(batch)
+                self._submit(_batch_of(writes), writes)
         except REFUSALS as error:
             self._refused(writes, error)
 
@@ -127,6 +147,13 @@ class Writes:
             self.result.leave_out(writes[0].kind, writes[0].what, error)
             if writes[0].on_left_out is not None:
                 writes[0].on_left_out()
+
+
+def _batch_of(writes: Sequence[Write]) -> Batch:
+    batch = Batch()
+    for write in writes:
+        _add(batch, write)
+    return batch
 
 
 @with_our_errors

@@ -26,6 +26,7 @@ from pynori.documents.numbers import has_prefix
 from pynori.documents.script_extensions import answer
 from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
 from pynori.orchestrator.commit import Coordinator
+from pynori.orchestrator.imports import Imports
 from pynori.orchestrator.intents import ABORTED, COMMITTED, Intents, copy_contents
 from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.parts import Part, Split, has_many_new_ids, records_of
@@ -55,7 +56,9 @@ class ShardInstance:
         self._own = Instance.of(shard, shards.network.node_tag)
         self._locks = Locks()
         self.intents = Intents(database, self._locks, shards)
-        self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self.admit)
+        self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self._admit_part)
+        self.imports = Imports(database, self._own, shards, lambda batch: self._write_here(batch, False))
+        self.cut_count = 0  # of the cuts for which it takes no parts of batches over several shards
         self._buckets = bitmap(shard.buckets) if shard.buckets else None  # of the ids that are read and written here
         self._fence: int | None = None  # the raft index of the last fence
         self._fence_timer: asyncio.TimerHandle | None = None  # while that holds
@@ -104,6 +107,12 @@ class ShardInstance:
             raise ShardMoved(f"{self.shard.title} is being replaced by other shards")
         if not self.shard.is_current:
             raise ShardMoved(f"{self.shard.title} is {self.shard.state.lower()}, and serves no requests")
+
+    def _admit_part(self) -> None:
+        """Raise ShardMoved unless this instance takes a part of a batch over several shards now."""
+        self.admit()
+        if self.cut_count:
+            raise ShardMoved(f"{self.shard.title} is taking a snapshot together with the other shards")
 
     async def look(self) -> None:
         """Finish the batches that a failure has interrupted. Call it a few times per second."""
@@ -223,7 +232,7 @@ class ShardInstance:
         async def prepare() -> None:
             if wait_s:
                 await self._locks.wait_until_free(lock, self._loop.time() + wait_s)
-            self.admit()
+            self._admit_part()
             self._refuse_if_leaving()
             await self.intents.prepare(id, coordinator, part, batch, lock)
 

@@ -32,6 +32,13 @@ def frame_item(
         raise InvalidArgument("a number or a string in it is out of range") from None
 
 
+def id_of_item(item: bytes) -> str:
+    """Return the id in a row that `frame_item` has made."""
+    _, _, id_size, _, entry_count, collection_size, *_ = _ITEM.unpack_from(item)
+    start = _ITEM.size + entry_count * _ENTRY.size + collection_size
+    return item[start : start + id_size].decode()
+
+
 def add_items(batch: Batch, items: Sequence[bytes]) -> None:
     """All or none. Raises the engine's errors."""
     joined = b"".join(items)

@@ -6,6 +6,8 @@ import asyncio
 import struct
 from collections.abc import AsyncIterable, AsyncIterator
 from contextlib import closing
+from functools import partial
+from typing import NamedTuple
 
 import msgspec
 from pynori_core.documents import Batch
@@ -24,9 +26,11 @@ from pynori.documents.export.lines import (
     ContentLine,
     CounterLine,
     ExpiryLine,
+    RevisionLine,
     RowLine,
     SeriesLine,
 )
+from pynori.documents.export.lookups import snapshot_with
 from pynori.documents.export.versions import conflict_item, revision_item
 from pynori.documents.kinds import Flag
 from pynori.documents.revisions import members_of, moment_ticks, was_deleted
@@ -34,6 +38,7 @@ from pynori.documents.series.commands import Entry, SeriesChange
 from pynori.documents.series.times import time_of
 from pynori.documents.uploads import Upload, Uploads
 from pynori.errors import BadRequest, Conflict, InvalidArgument, LimitExceeded, OperationFailed, with_our_errors
+from pynori.runtime.scheduling import gil
 
 _REFUSING = (BadRequest, Conflict, OperationFailed, msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _decode = msgspec.json.Decoder(AnyLine).decode
@@ -47,6 +52,14 @@ class _Metadata(msgspec.Struct):
     collection: object = msgspec.field(name="@collection", default=None)
 
 
+class _Transaction(NamedTuple):
+    """What one line writes."""
+
+    batch: Batch
+    contents: list[Content]  # that it names
+    items: list[bytes]  # of a revision or a version in conflict; the batch has them too, but cannot reach another shard
+
+
 async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[int, str]:
     """Import lines, each as a transaction. Return the reason for each refused line by position. Raises: PynoriError."""
     refused: dict[int, str] = {}
@@ -57,14 +70,18 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
             raise LimitExceeded(f"more than IMPORT_SEGMENT_ROWS lines were rejected, the last one because: {error}")
         refused[position] = str(error)
 
-    async def write(position: int, batch: Batch, contents: list[Content]) -> None:
+    async def write(position: int, transaction: _Transaction) -> None:
+        batch, contents, items = transaction
         try:
             with database.contents.held(contents):
-                if contents and (missing := await database.contents.missing(contents)):
+                if contents and (missing := await _missing(database, contents)):
                     raise InvalidArgument(
                         f"the content {missing[0].hash} is missing from the preceding lines, or incomplete"
                     )
-                await database.submit(batch)
+                if items and database.neighbours is not None:
+                    await database.neighbours.imports.store_items(items, contents)
+                else:
+                    await database.submit(batch)
         except _REFUSING as error:
             refuse(position, error)
 
@@ -73,7 +90,7 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
         has_more, size_bytes = False, 0
         # For each line of this step, whether it is a rival and the arguments of `write`. A rival is a further version
         # of a document in conflict, and is written after the other lines.
-        waiting: list[tuple[bool, tuple[int, Batch, list[Content]]]] = []
+        waiting: list[tuple[bool, tuple[int, _Transaction]]] = []
         with closing(Uploads(database.contents, inline_bytes_max=0)) as uploads:
             async for position, text in lines:
                 size_bytes += len(text)
@@ -85,7 +102,7 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
                             await uploads.finish()
                         continue
                     is_rival = isinstance(line, ConflictLine) and line.is_rival
-                    waiting.append((is_rival, (position, *_batch_of(database, line))))
+                    waiting.append((is_rival, (position, await _prepare(database, line))))
                 except _REFUSING as error:
                     refuse(position, error)
                 if uploads.size_bytes:  # a content lacks its last line, and must not run into the next one
@@ -96,6 +113,15 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
             for rivals in (False, True):
                 await asyncio.gather(*(write(*arguments) for is_rival, arguments in waiting if is_rival == rivals))
     return refused
+
+
+async def _missing(database: Database, contents: list[Content]) -> list[Content]:
+    """Return those of some held contents that are not stored. An earlier line may have put one into another shard."""
+    missing = await database.contents.missing(contents)
+    if not missing or database.neighbours is None:
+        return missing
+    await database.neighbours.imports.copy_contents(missing)
+    return await database.contents.missing(missing)
 
 
 async def _numbered_lines(pieces: AsyncIterable[bytes]) -> AsyncIterator[tuple[int, bytes]]:
@@ -113,10 +139,17 @@ async def _numbered_lines(pieces: AsyncIterable[bytes]) -> AsyncIterator[tuple[i
         yield position, bytes(begun)
 
 
+async def _prepare(database: Database, line: RowLine) -> _Transaction:
+    """Return the transaction of a line. A thread makes it if that may have to wait for another shard."""
+    may_wait = database.neighbours is not None and isinstance(line, ConflictLine | ArchivedLine | RevisionLine)
+    return await gil.run(may_wait, partial(_transaction_of, database, line))
+
+
 @with_our_errors
-def _batch_of(database: Database, line: RowLine) -> tuple[Batch, list[Content]]:
-    """The transaction of a line, and the contents that it names."""
-    batch, contents = Batch(), []
+def _transaction_of(database: Database, line: RowLine) -> _Transaction:
+    batch = Batch()
+    contents: list[Content] = []
+    items: list[bytes] = []
     batch.flags = Flag.INTERIM  # a revision for each line would push the imported ones out
     try:
         if isinstance(line, AttachmentLine):
@@ -130,18 +163,21 @@ def _batch_of(database: Database, line: RowLine) -> tuple[Batch, list[Content]]:
         elif isinstance(line, ExpiryLine):
             SeriesChange(line.id, line.name, by_policy=True).note_expiry(time_of(line.last)).command().add(batch)
         elif isinstance(line, ConflictLine):
-            _add_conflict(database, batch, line)
+            items = [_conflict_item(database, line)]
         elif isinstance(line, ArchivedLine):
             _add_archived(database, batch, line.id)
         else:
-            contents = _add_revision(database, batch, bytes(line.document))
+            item, contents = _revision_item(database, bytes(line.document))
+            items = [item]
+        if items:
+            add_items(batch, items)
     except struct.error:
         raise InvalidArgument("a number or a string in the line is out of range") from None
-    return batch, contents
+    return _Transaction(batch, contents, items)
 
 
 def _add_archived(database: Database, batch: Batch, id: str) -> None:
-    with closing(database.snapshot()) as snapshot:
+    with snapshot_with(database, id) as snapshot:
         stored = snapshot.get(id)
     if stored is None or bytes(members_of(members_of(stored.json)["@metadata"]).get("@archived", b"")) != b"true":
         raise InvalidArgument("the document does not exist, or its metadata lacks '@archived'")
@@ -149,28 +185,22 @@ def _add_archived(database: Database, batch: Batch, id: str) -> None:
     batch.put(stored.id, stored.json, stored.change_vector)
 
 
-def _add_conflict(database: Database, batch: Batch, line: ConflictLine) -> None:
+def _conflict_item(database: Database, line: ConflictLine) -> bytes:
     json, ticks = bytes(line.document), moment_ticks(line.last_modified, "'LastModified'")
-    with closing(database.snapshot()) as snapshot:
-        version = None if json == b"null" else json
-        add_items(
-            batch,
-            [conflict_item(snapshot, version, line.id, line.change_vector, ticks, line.collection, line.is_archived)],
-        )
+    version = None if json == b"null" else json
+    with snapshot_with(database, line.id) as snapshot:
+        return conflict_item(snapshot, version, line.id, line.change_vector, ticks, line.collection, line.is_archived)
 
 
-def _add_revision(database: Database, batch: Batch, json: bytes) -> list[Content]:
-    """Add a revision to the batch, with its original time and change vector."""
+def _revision_item(database: Database, json: bytes) -> tuple[bytes, list[Content]]:
+    """Return the item of a revision, with its original time and change vector, and the contents that it names."""
     members = members_of(json)
     metadata = msgspec.json.decode(members.get("@metadata", b"{}"), type=_Metadata)
     ticks = moment_ticks(metadata.last_modified, "'@last-modified'")
-    with closing(database.snapshot()) as snapshot:
+    with snapshot_with(database, metadata.id) as snapshot:
         if was_deleted(snapshot, metadata.id, ticks, metadata.change_vector):
             raise InvalidArgument("this revision was deleted in this database. Import it into another one.")
     contents = [attachment.content for attachment in listed_attachments(json, "")]
     collection = metadata.collection if metadata.collection and isinstance(metadata.collection, str) else "@empty"
-    add_items(
-        batch,
-        [revision_item(json, metadata.id, metadata.change_vector, ticks, collection, metadata.flags, bool(contents))],
-    )
-    return contents
+    item = revision_item(json, metadata.id, metadata.change_vector, ticks, collection, metadata.flags, bool(contents))
+    return item, contents

@@ -22,6 +22,7 @@ from pynori_core.bulk import add_commands
 from pynori_core.encoding import ArrayFramer, Document, blittable_bytes, strict_json
 
 from pynori.documents.database import CommandResult, Database
+from pynori.documents.neighbours import Fetched, ForeignDocument
 from pynori.documents.uploads import Uploads, check_size
 from pynori.documents.view import is_large_document, key
 from pynori.errors import (
@@ -56,6 +57,7 @@ from pynori.runtime.scheduling import gil
 from pynori.server.base.operations import Operation
 
 COMMAND_OVERHEAD_BYTES = 4096  # of a command beside its document: id, type, change vector
+FETCHED_COMMANDS_MAX = 128  # whose stored documents are fetched from other shards at once, for a comparison
 EXTENDING = "commands"
 SERIES_END = b"]]}}"  # of a TimeSeriesBulkInsert; the official Python client may leave out the comma behind it
 TALLIES = ("AttachmentsProcessed", "CountersProcessed", "TimeSeriesProcessed")
@@ -125,6 +127,7 @@ class Insert:
         self.keeps_ids = self.skip_unchanged
         self.batch_ids: set[bytes] = set()
         self.under_way_ids: set[bytes] = set()
+        self.fetched: dict[bytes, Fetched] = {}  # by key: stored documents of other shards, each for one comparison
         self.under_way: asyncio.Future[list[CommandResult]] | None = None
         self.under_way_count = 0
         self.under_way_bytes = 0
@@ -177,11 +180,23 @@ class Insert:
             for commands in gil.in_steps(run):
                 if are_unnamed:
                     await self.identify(*commands)
-                for command in commands:
+                for position, command in enumerate(commands):
+                    if self.skip_unchanged and position % FETCHED_COMMANDS_MAX == 0:
+                        await self.fetch_foreign(commands[position : position + FETCHED_COMMANDS_MAX])
                     await self.add(command, is_large)
                     is_large = False
                     await self.give_way()
         await self.give_way()
+
+    async def fetch_foreign(self, commands: list[BulkCommand]) -> None:
+        """Fetch the documents of other shards that these commands may leave unchanged, unless a write is on its way."""
+        self.fetched = {}
+        if (neighbours := self.database.neighbours) is None:
+            return
+        holds = neighbours.holds
+        ids = [command.id for command in commands if isinstance(command, Put) and command.id and not holds(command.id)]
+        ids = [id for id in ids if key(id) not in self.batch_ids and key(id) not in self.under_way_ids]
+        self.fetched = dict(zip(map(key, ids), await neighbours.fetch(ids), strict=True))
 
     async def give_way(self) -> None:
         """Let other connections have their turn when this one has had its time."""
@@ -250,7 +265,7 @@ class Insert:
             await self.add_attachment(command)
             return
         if self.skip_unchanged and command.id:
-            is_long = is_large or is_large_document(self.database, command.id)
+            is_long = is_large or is_large_document(self.database, command.id) or self.is_fetched_large(command.id)
             if await gil.run(is_long, partial(self.is_unchanged, command, command.id)):
                 self.skipped += 1
                 return
@@ -304,10 +319,20 @@ class Insert:
         for command, id in zip(commands, ids, strict=True):
             command.id, command.change_vector = id, command.change_vector or ""
 
+    def is_fetched_large(self, id: str) -> bool:
+        foreign = self.fetched.get(key(id)) if self.fetched else None
+        return isinstance(foreign, ForeignDocument) and foreign.size_bytes > LOOP_BODY_SIZE_BYTES_MAX
+
     def is_unchanged(self, command: BulkCommand, id: str) -> bool:
         """Whether the stored document says the same, and nothing on its way will change it."""
         if key(id) in self.batch_ids or key(id) in self.under_way_ids:
+            self.fetched.pop(key(id), None)
             return False
+        if (neighbours := self.database.neighbours) is not None and not neighbours.holds(id):
+            foreign = self.fetched.pop(key(id), None)
+            if not isinstance(command, Put) or not isinstance(foreign, ForeignDocument):
+                return False
+            return same_content(command.body(), foreign.json)
         try:
             stored = self.database.get(id)
         except DocumentConflict:

@@ -16,15 +16,15 @@ from pynori.http.core.response import JSON_LINES, Response, StreamResponse, json
 from pynori.http.core.stream import as_lines, as_object, few_documents, made_in_thread, prefix_stream
 from pynori.limits import ID_SIZE_BYTES_MAX
 from pynori.queries.threads import threaded
+from pynori.server.databases.open_database import OpenDatabase
 from pynori.text.filters import lower
 
 
 def get(request: Request) -> StreamResponse:
     """Return a snapshot of the documents as JSON lines, then their attachments, counters, time series and revisions."""
-    opened, collection = request.open_database(), lower(request.text("collection"))
-    if len(collection.encode()) > ID_SIZE_BYTES_MAX:
-        raise InvalidArgument(f"a collection name must have at most {ID_SIZE_BYTES_MAX} bytes")
-    is_configured = any(map(opened.record.get, ("Revisions", "RevisionsForConflicts")))
+    opened = request.open_database()
+    collection = collection_of(request)
+    is_configured = keeps_revisions(opened)
 
     def lines(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         try:
@@ -39,6 +39,19 @@ def get(request: Request) -> StreamResponse:
                 yield piece
 
     return StreamResponse(pieces(), JSON_LINES)
+
+
+def collection_of(request: Request) -> str:
+    """Return the collection that an export asks for in lower case, or an empty string for all."""
+    collection = lower(request.text("collection"))
+    if len(collection.encode()) > ID_SIZE_BYTES_MAX:
+        raise InvalidArgument(f"a collection name must have at most {ID_SIZE_BYTES_MAX} bytes")
+    return collection
+
+
+def keeps_revisions(opened: OpenDatabase) -> bool:
+    """Return whether revisions are configured, so that an export also has those that only conflicts have made."""
+    return any(map(opened.record.get, ("Revisions", "RevisionsForConflicts")))
 
 
 async def post_extensions(request: Request) -> Response:

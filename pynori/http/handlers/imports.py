@@ -12,6 +12,8 @@ from typing import IO, Any
 import msgspec
 
 from pynori import limits
+from pynori.cluster.model.sharding import plain_name
+from pynori.documents.export.lookups import snapshot_with
 from pynori.errors import InvalidArgument, PynoriError, StorageFailed
 from pynori.etl.source import is_possible_id
 from pynori.http.core.request import Request
@@ -98,7 +100,7 @@ class Upload:
                     self.rejected.close()
                     return json_response(preview(reader, self._stored_collection))
                 known_by = name or self._cover.hide(reader.first_row())
-                stem = digest(self._request.database_name.lower(), self._options.collection, known_by)
+                stem = digest(plain_name(self._request.database_name).lower(), self._options.collection, known_by)
                 run_import(reader, self._target, Place(folder / stem, cover=self._cover), self, self.counts)
         except BrokenFile as error:
             stored = (
@@ -115,9 +117,12 @@ class Upload:
         """Return the collection of the document that a row with this id replaces, also of one in conflict."""
         if not is_possible_id(id):
             return None
-        with closing(self._database.snapshot()) as snapshot:
+        with snapshot_with(self._database, id) as snapshot:
             if (stored := snapshot.head(id)) is not None:
                 return stored.collection
+            if self._database.neighbours is not None:
+                newest = snapshot.newest(id)
+                return newest.collection if newest and newest.kind == "version" and not newest.deleted else None
         return next((version.collection for version in self._database.conflicts(id) if version.json), None)
 
     def begun(self) -> None:

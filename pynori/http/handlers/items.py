@@ -50,9 +50,7 @@ async def versions(request: Request) -> Response:
     database = request.open_database().database
 
     def read() -> Response:
-        ids = request.decoded(list[str])
-        if len(ids) > limits.BATCH_COMMANDS_MAX:
-            raise LimitExceeded(f"the body has more ids than BATCH_COMMANDS_MAX ({limits.BATCH_COMMANDS_MAX})")
+        ids = ids_of(request)
         with contextlib.closing(database.snapshot()) as snapshot:
             try:
                 return json_response([each and (each.kind, each.change_vector) for each in map(snapshot.newest, ids)])
@@ -60,6 +58,14 @@ async def versions(request: Request) -> Response:
                 raise InvalidArgument(str(error)) from None
 
     return await asyncio.to_thread(read)
+
+
+def ids_of(request: Request) -> list[str]:
+    """Return the ids in the body of a request for versions."""
+    ids = request.decoded(list[str])
+    if len(ids) > limits.BATCH_COMMANDS_MAX:
+        raise LimitExceeded(f"the body has more ids than BATCH_COMMANDS_MAX ({limits.BATCH_COMMANDS_MAX})")
+    return ids
 
 
 async def get_parcel(request: Request) -> Response:

@@ -13,6 +13,7 @@ from typing import IO, NamedTuple
 from urllib.parse import quote
 
 from pynori import limits
+from pynori.cluster.model.sharding import plain_name
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.errors import InvalidArgument, JavaScriptError, LimitExceeded, OperationCanceled, PynoriError
@@ -44,7 +45,8 @@ async def export(request: Request) -> Response | StreamResponse:
                 async for piece in dump:
                     yield piece
 
-    name = field("Content-Disposition", f"attachment; filename*=UTF-8''{quote(request.database_name)}.ravendbdump")
+    file_name = f"{quote(plain_name(request.database_name))}.ravendbdump"
+    name = field("Content-Disposition", f"attachment; filename*=UTF-8''{file_name}")
     return await read_ahead(StreamResponse(pieces(), PACKED, name), limits.STREAM_CHUNK_SIZE_BYTES)
 
 

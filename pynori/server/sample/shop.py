@@ -60,7 +60,7 @@ async def load_shop(
 ) -> None:
     """Write the documents in one transaction. Raises: OperationFailed when the database has documents."""
     database = opened.database
-    check_empty(database)
+    await check_empty(database)
     batch = database.batch()
     for id, document in ShopMaker(SEED).documents():
         collection = document["@metadata"]["@collection"]

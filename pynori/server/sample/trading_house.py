@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from pynori.documents.database import Database
+from pynori.documents.export.lookups import count_documents
 from pynori.errors import OperationFailed
 from pynori.runtime import log
 from pynori.runtime.rand import SeededRand
@@ -45,7 +46,7 @@ async def load_sample(databases: Databases) -> None:
 
 async def fill_sample(database: Database) -> int:
     """Write the documents in one transaction, and return their number. Raises: as `check_empty`."""
-    check_empty(database)
+    await check_empty(database)
     batch = database.batch()
     for id, document in sample_documents():
         batch.put(id, msgspec.json.encode(document))
@@ -53,9 +54,9 @@ async def fill_sample(database: Database) -> int:
     return len(batch)
 
 
-def check_empty(database: Database) -> None:
+async def check_empty(database: Database) -> None:
     """Raises: OperationFailed when the database has documents."""
-    if database.statistics().documents:
+    if await count_documents(database):
         raise OperationFailed("You cannot create sample data in a database that already contains documents")
 
 

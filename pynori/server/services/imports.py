@@ -14,11 +14,13 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from pynori import limits
+from pynori.cluster.model.sharding import plain_name
 from pynori.documents.database import Batch, Database
+from pynori.documents.export.lookups import count_documents
 from pynori.documents.export.storing import store_lines
 from pynori.documents.export.versions import is_archived
 from pynori.documents.kinds import Flag
-from pynori.documents.numbers import exists
+from pynori.documents.numbers import existing
 from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
 from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused
 from pynori.runtime.clock import Clock
@@ -113,15 +115,14 @@ class LocalTarget:
     def facts(self) -> DatabaseFacts:
         async def look() -> DatabaseFacts:
             database = self._database
-            return DatabaseFacts(
-                "", database.name, database.id, database.change_vector, database.statistics().documents
-            )
+            document_count = await count_documents(database)
+            return DatabaseFacts("", plain_name(database.name), database.id, database.change_vector, document_count)
 
         return self._on_loop(look)
 
     def has(self, id: str) -> bool:
         async def look() -> bool:
-            return exists(self._database, id)
+            return (await existing(self._database, [id]))[0]
 
         return self._on_loop(look)
 

@@ -40,12 +40,17 @@ class ShardCalls:
     def __init__(self, databases: OpenDatabases) -> None:
         self._databases = databases
         self._handlers: dict[str, _Registered] = {}
+        self._node_handlers: dict[str, Handler] = {}
         for name, method, needs in _CALLS_OF_INSTANCES:
             self.register(name, _of_instance(method), needs)
 
     def register(self, name: str, handler: Handler, needs: Needs = Needs.SERVING, takes_input: bool = False) -> None:
         """Add a call. With `takes_input`, the handler gets the caller's stream, or None, after the open database."""
         self._handlers[name] = _Registered(handler, needs, takes_input)
+
+    def register_for_node(self, name: str, handler: Handler) -> None:
+        """Add a call that needs no open instance. Its handler gets the group's name and id, and the caller's stream."""
+        self._node_handlers[name] = handler
 
     def find(self, name: str, group_id: str, needs: Needs = Needs.SERVING) -> OpenDatabase:
         """Return this node's instance of a group. Raises an Unavailable, after which nothing has happened."""
@@ -67,6 +72,8 @@ class ShardCalls:
     def serve_peer(self, name: str, addressed: Sequence[Any], input: Items | None) -> Any:
         """Run a call that another node has sent. `addressed` has the name and id of the group, and the arguments."""
         group_name, group_id, arguments = addressed
+        if name in self._node_handlers:
+            return self._node_handlers[name](group_name, group_id, input, *arguments)
         if name not in self._handlers:
             raise InvalidArgument(f"this server has no call '{name[:40]}' for shards")
         handler, needs, takes_input = self._handlers[name]
@@ -115,4 +122,8 @@ _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("fetch", ShardInstance.serve_fetch, Needs.SERVING),
     ("question", ShardInstance.serve_question, Needs.SERVING),
     ("has prefix", ShardInstance.serve_has_prefix, Needs.SERVING),
+    ("read rows", lambda instance, *arguments: instance.imports.serve_rows(*arguments), Needs.SERVING),
+    ("store items", lambda instance, *arguments: instance.imports.serve_items(*arguments), Needs.SERVING),
+    ("stored contents", lambda instance, named: instance.imports.serve_stored(named), Needs.SERVING),
+    ("count documents", lambda instance: instance.imports.serve_count(), Needs.SERVING),
 )

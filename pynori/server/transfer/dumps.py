@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
-from contextlib import closing
+from contextlib import aclosing, closing
 from functools import partial
 from typing import IO, Any
 
 from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
+from pynori.documents.export.lookups import count_documents
 from pynori.dumps.catalog import Catalog, CatalogTarget
-from pynori.dumps.exporting import export_pieces
+from pynori.dumps.exporting import export_pieces, file_pieces
 from pynori.dumps.importing import run_import
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
@@ -26,6 +28,7 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.services.imports import LoopCalls
 from pynori.server.transfer.dump_record import RecordImport, dumped_record
+from pynori.server.transfer.shard_dumps import JoinedSections
 
 
 async def import_dump(
@@ -33,7 +36,7 @@ async def import_dump(
     result: DumpResult,
 ) -> None:  # fmt: skip
     """A thread reads the file. The caller ends the operation. Raises: PynoriError."""
-    target = _ClusterTarget(server, opened, options, result)
+    target = _ClusterTarget(server, opened, options, result, await count_documents(opened.database) == 0)
     await run_writes(server, opened, operation, options, result, partial(run_import, file, target))
 
 
@@ -54,11 +57,13 @@ async def run_writes(
 
 
 class _ClusterTarget(CatalogTarget):
-    def __init__(self, server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult) -> None:
+    def __init__(
+        self, server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult, is_empty: bool
+    ) -> None:
         super().__init__(opened.indexes)
         self._state, self._name, self._database = server.state, opened.name, opened.database
         self._subscriptions = opened.subscriptions
-        self._record = RecordImport(server, opened.name, options, result, opened.database.document_count() == 0)
+        self._record = RecordImport(server, opened.name, options, result, is_empty)
 
     async def put_record_part(self, name: str, value: Any) -> None:
         await self._record.put(name, value)
@@ -90,23 +95,52 @@ async def export_dump(
     server: Server, opened: OpenDatabase, operation: Operation, options: DumpOptions, result: DumpResult
 ) -> AsyncGenerator[bytes, None]:
     """The bytes of the file, which threads make. The caller ends the operation. Raises: PynoriError."""
-    state, job, reported_ms = server.state, Job(opened.database.id), 0.0
-    with closing(opened.database.snapshot()) as snapshot:
-        record, has_conflicts = opened.record, opened.database.conflict_count > 0
-        indexes = {name: with_stated_rule(stored, record["Settings"]) for name, stored in record["Indexes"].items()}
-        catalog = Catalog(
-            indexes, record["AutoIndexes"],
-            dumped_record(record, has_conflicts, options, result) if "DatabaseRecord" in options.types else None,
-            state.identities.last(opened.name), _values(state, opened.name), opened.subscriptions.store.all(),
-        )  # fmt: skip
-        pieces = export_pieces(opened.database, snapshot, catalog, options, result)
-        while (piece := await server.query_threads.run(lambda: next(pieces, None), job)) is not None:
+    reported_ms = 0.0
+    write = _pieces_of_one if opened.shard.instance is None else _pieces_of_shards
+    async with aclosing(write(server, opened, options, result)) as pieces:
+        async for piece in pieces:
             yield piece
             if result.elapsed_ms >= reported_ms:
                 operation.progress, reported_ms = result.progress(), result.elapsed_ms + limits.DUMP_PROGRESS_PERIOD_MS
             while not operation.killed.is_set() and (pause_ms := result.ahead_ms(options.items_per_s_max)):
                 await asyncio.sleep(pause_ms / 1_000)
             operation.check_killed()
+
+
+async def _pieces_of_one(
+    server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult
+) -> AsyncGenerator[bytes, None]:
+    job = Job(opened.database.id)
+    with closing(opened.database.snapshot()) as snapshot:
+        catalog = _catalog(server.state, opened, opened.database.conflict_count > 0, options, result)
+        pieces = export_pieces(opened.database, snapshot, catalog, options, result)
+        while (piece := await server.query_threads.run(lambda: next(pieces, None), job)) is not None:
+            yield piece
+
+
+async def _pieces_of_shards(
+    server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult
+) -> AsyncGenerator[bytes, None]:
+    async with aclosing(await JoinedSections.open(server, opened.name, options, result)) as joined:
+        catalog = _catalog(server.state, opened, joined.has_conflicts, options, result)
+        pieces = file_pieces(joined.sections(), catalog, options, result)
+        # This thread waits for the query threads of the shards, so it must not be one of them.
+        while (piece := await asyncio.to_thread(next, pieces, None)) is not None:
+            yield piece
+
+
+def _catalog(
+    state: ClusterState, opened: OpenDatabase, has_conflicts: bool, options: DumpOptions, result: DumpResult
+) -> Catalog:
+    record = {**opened.record, "DatabaseName": plain_name(opened.name)}
+    return Catalog(
+        {name: with_stated_rule(stored, record["Settings"]) for name, stored in record["Indexes"].items()},
+        record["AutoIndexes"],
+        dumped_record(record, has_conflicts, options, result) if "DatabaseRecord" in options.types else None,
+        state.identities.last(opened.name),
+        _values(state, opened.name),
+        opened.subscriptions.store.all(),
+    )
 
 
 def _values(state: ClusterState, database: str) -> Iterator[tuple[str, bytes]]:
