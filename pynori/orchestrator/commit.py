@@ -22,6 +22,7 @@ from pynori.documents.database import Database
 from pynori.documents.kinds import Kind, note_command
 from pynori.documents.receipts import Receipt
 from pynori.errors import (
+    DatabaseClosed,
     PartLocked,
     PynoriError,
     ShardMoved,
@@ -38,6 +39,7 @@ from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling import gil
 
 NOTES: Final = "sharding/decisions"  # the id of the notes; each is named by its transaction
+REOPENING_S_MAX: Final = 3.0
 
 
 class Decision(msgspec.Struct, array_like=True, frozen=True):
@@ -188,7 +190,7 @@ class Coordinator:
         await asyncio.gather(*(self._send(instance, "abort", id) for instance in reachable), return_exceptions=True)
 
     async def _apply_all(self, id: bytes, split: Split, asked: Mapping[int, Instance]) -> dict[int, list[bytes]]:
-        calls = (self._send(instance, "apply", id) for instance in asked.values())
+        calls = (self._apply(instance, id) for instance in asked.values())
         outcomes = dict(zip(asked, await asyncio.gather(*calls, return_exceptions=True), strict=True))
         failed = {number: outcome for number, outcome in outcomes.items() if isinstance(outcome, BaseException)}
         self._undelivered[id] = [asked[number] for number in failed]
@@ -200,6 +202,17 @@ class Coordinator:
                     f"applies as soon as it can (node {asked[number].node}: {outcome or 'the result was not kept'})"
                 )
         return outcomes  # type: ignore[return-value]
+
+    async def _apply(self, instance: Instance, id: bytes) -> Any:
+        """An instance that is being removed from its group opens its files again, and is waited for."""
+        deadline = asyncio.get_running_loop().time() + REOPENING_S_MAX
+        while True:
+            try:
+                return await self._send(instance, "apply", id)
+            except DatabaseClosed:
+                if asyncio.get_running_loop().time() > deadline:
+                    raise
+            await self._shards.network.next_change()
 
     async def _send(self, instance: Instance, name: str, id: bytes) -> Any:
         return await self._shards.network.send(instance, name, (id,))

@@ -31,6 +31,7 @@ from pynori.orchestrator.intents import ABORTED, COMMITTED, Intents, copy_conten
 from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.parts import Part, Split, has_many_new_ids, records_of
 from pynori.orchestrator.shards import Instance, Shards, together
+from pynori.orchestrator.succession import Succession
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling import gil
 
@@ -55,6 +56,7 @@ class ShardInstance:
         self._loop = asyncio.get_running_loop()
         self._own = Instance.of(shard, shards.network.node_tag)
         self._locks = Locks()
+        self._succession = Succession(database, shards)
         self.intents = Intents(database, self._locks, shards)
         self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self._admit_part)
         self.imports = Imports(database, self._own, shards, lambda batch: self._write_here(batch, False))
@@ -71,6 +73,7 @@ class ShardInstance:
     def follow(self, shard: Shard, since: int) -> None:
         """Take the group's present state, which it has had since a raft index."""
         self.shard = shard
+        self._succession.follow(shard)
         if shard.state is State.RETIRED:
             self._buckets = None
         if shard.state is not State.FENCED:
@@ -97,6 +100,11 @@ class ShardInstance:
         return self._fence if is_quiet else None
 
     @property
+    def has_left(self) -> bool:
+        """Whether this instance is being removed from its group, and no request can change its documents any more."""
+        return self.is_leaving and not self.intents and not self.coordinator.own_part_count
+
+    @property
     def is_settled(self) -> bool:
         """Whether this instance has no part in any batch over several shards."""
         return not self.intents and self.coordinator.is_settled and not self._work
@@ -107,6 +115,8 @@ class ShardInstance:
             raise ShardMoved(f"{self.shard.title} is being replaced by other shards")
         if not self.shard.is_current:
             raise ShardMoved(f"{self.shard.title} is {self.shard.state.lower()}, and serves no requests")
+        if self.is_leaving or not self._succession.is_due:
+            raise ShardMoved(f"{self.shard.title} is moving to another node")
 
     def _admit_part(self) -> None:
         """Raise ShardMoved unless this instance takes a part of a batch over several shards now."""
@@ -123,6 +133,7 @@ class ShardInstance:
 
     async def close(self) -> None:
         self._is_closed = True
+        self._succession.close()
         self._lift_fence()
         if self._work:
             _, running = await asyncio.wait(self._work, timeout=CLOSE_S_MAX)
@@ -148,7 +159,7 @@ class ShardInstance:
     # ---- writes
 
     def lets_pass(self, batch: Batch) -> bool:
-        buckets = self._buckets if self._fence_timer is None else None
+        buckets = self._buckets if self._fence_timer is None and not self.is_leaving else None
         if not stays_within(batch, buckets) or has_many_new_ids(batch):
             return False
         return not self._locks or self._locks.blocker_of(Lock(batch)) is None
@@ -166,7 +177,7 @@ class ShardInstance:
         if stays_within(batch, None) or not self._is_sharded:
             await self.wait_for_locks(batch)
             return await self._database.submit_here(batch, is_accepted)
-        split = Split(batch, self.shards.map, self.shard.group_id, self._rand)
+        split = Split(batch, self.shards.map, "" if self.is_leaving else self.shard.group_id, self._rand)
         if not split.foreign:
             return await self._write_here(batch, is_accepted)
         if not split.own and len(split.foreign) == 1:

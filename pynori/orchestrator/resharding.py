@@ -36,6 +36,7 @@ class Report(msgspec.Struct, frozen=True):
 
     instance_id: str
     fence: int | None  # the raft index of the fence behind which its documents have stopped changing
+    has_left: bool  # it is being removed from its group, and its documents have stopped changing
     vector: str
     last_etag: int
     fed: dict[str, int]  # by the name of each feed, the etag up to which its receiver has everything
@@ -173,7 +174,7 @@ class Resharding:
         feeder = await report_of(self._shards, source, source.members[0])
         if any(report.fence != fence for report in (feeder, *others)):
             raise NotReady(f"{source.title} is finishing its writes")
-        received = _entries(feeder.vector)
+        received = entries_of(feeder.vector)
         if any(received.get(report.instance_id, ("", 0))[1] < report.last_etag for report in others):
             raise NotReady(f"the members of {source.title} are exchanging their last writes")
         _check_fed(shard_map, source, feeder, 0)
@@ -193,7 +194,7 @@ def inherited_vector(shard_map: ShardMap, target: Shard, reports: Mapping[int, S
     id may have versions in all sources, and counts as far as all of them have it. `reports` has the feeder's first.
     """
     sources = [source for source in shard_map.sources if sharding.intersection(source.buckets, target.buckets)]
-    vectors = [_entries(reports[source.number][0].vector) for source in sources]
+    vectors = [entries_of(reports[source.number][0].vector) for source in sources]
     inherited: dict[str, tuple[str, int]] = {}
     for source, vector in zip(sources, vectors, strict=True):
         own_ids = {report.instance_id for report in reports[source.number]}
@@ -206,7 +207,7 @@ def inherited_vector(shard_map: ShardMap, target: Shard, reports: Mapping[int, S
     return ", ".join(f"{tag}:{etag}-{id}" for id, (tag, etag) in inherited.items())
 
 
-def _entries(vector: str) -> dict[str, tuple[str, int]]:
+def entries_of(vector: str) -> dict[str, tuple[str, int]]:
     """Return the tag and the etag of each entry of a change vector, by its id."""
     entries = {}
     for entry in filter(None, vector.split(", ")):

@@ -119,6 +119,7 @@ class Shards:
                 failures[node] = error
         reasons = "; ".join(f"node {node}: {error.message}" for node, error in failures.items())
         is_in_transition = any(isinstance(error, _IN_TRANSITION) for error in failures.values())
+        is_in_transition |= self.map.group(shard.name) != shard
         raise (ShardMoved if is_in_transition else ShardUnavailable)(f"{shard.title} is unavailable ({reasons})")
 
     async def retrying(self, work: Callable[[], Awaitable[Result]]) -> Result:

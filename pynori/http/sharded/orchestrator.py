@@ -26,6 +26,8 @@ from pynori.orchestrator.shards import Instance, Shards, may_fail_over, together
 SHARD_NUMBER: Final = "shardnumber"  # a query key that sends any request to one shard, with `nodeTag` to one instance
 CONDITIONS: Final = (b"if-none-match", b"if-match", b"if-modified-since")
 
+Recover = Callable[[BaseException], Coroutine[Any, Any, Answer]]
+
 
 class Orchestrator:
     """A request, and the map with which it is served."""
@@ -75,7 +77,15 @@ class Orchestrator:
             reply = self._run_here(inner, instance)
         except Unavailable as error:
             return self._fail_over(shard, instance, error)
+        if type(reply) is Deferred:
+            reply.recover = partial(self._recover, shard, instance, reply.recover)
         return self._watched(shard, instance, reply) if isinstance(reply, CoroutineType) else reply
+
+    async def _recover(self, shard: Shard, instance: Instance, recover: Recover | None, error: BaseException) -> Answer:
+        """Handle the error of a deferred response: as its handler would, and then by a failover."""
+        if recover is None:
+            return await self._fail_over(shard, instance, error)
+        return await self._watched(shard, instance, recover(error))
 
     async def _watched(self, shard: Shard, instance: Instance, reply: Coroutine[Any, Any, Answer]) -> Answer:
         try:

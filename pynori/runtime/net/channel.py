@@ -181,7 +181,10 @@ class Channel(asyncio.Protocol):
                 self._transport.abort()
             return
         if now - self._sent_at >= silence_s / 4:
-            self.send(KEEP_ALIVE)
+            try:
+                self.send(KEEP_ALIVE)
+            except RuntimeError:  # uvloop closes the transport of a cancelled connect without telling its protocol
+                return
         self._watch = self._loop.call_later(silence_s / 4, self._look)
 
 

@@ -18,19 +18,21 @@ BARRIER = "shard/barrier"  # a position that is written to wait for the writes b
 
 
 async def report(opened: OpenDatabase) -> Report:
-    """Return the report of an instance. Behind a fence, it comes after all writes that were on their way."""
+    """Return the report of an instance. If it takes no writes, that comes after all that were on their way."""
     database, instance = opened.database, opened.shard.instance
     assert instance is not None
-    if (fence := instance.fence) is not None:
+    fence, has_left = instance.fence, instance.has_left
+    if fence is not None or (has_left and not opened.is_sealed):
         await opened.transactions.catch_up()
         barrier = database.batch()
-        barrier.set_position(BARRIER, fence)
+        barrier.set_position(BARRIER, fence or 0)
         await database.submit_here(barrier)
     links = [link for link in opened.replication.outgoing if link.destination.successor]
     vector = database.change_vector  # before the etag, so that it counts nothing beyond that
     return Report(
         instance_id=database.id,
         fence=fence if instance.fence == fence else None,
+        has_left=has_left,
         vector=vector,
         last_etag=database.last_etag,
         fed={link.destination.name: link.accepted for link in links if link.confirmed_at is not None},
