@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori.cluster.model import sharding
+from pynori.cluster.model.lineage import common_vector, entries_of
 from pynori.cluster.model.sharding import Shard, ShardMap, State
 from pynori.errors import PynoriError
 from pynori.orchestrator.shards import Instance, Shards, together
@@ -148,13 +149,13 @@ class Resharding:
         fence = await self._command("fence", is_fenced=True)
         try:
             async with asyncio.timeout(FENCE_S):
-                members = await self._hand_over(fence)
-            await self._command("switch", fence=fence, members=members, at=self._now())
+                groups = await self._hand_over(fence)
+            await self._command("switch", fence=fence, at=self._now(), **groups)
         except (TimeoutError, NotReady, PynoriError):
             await self._command("fence", is_fenced=False)
 
-    async def _hand_over(self, fence: int) -> dict[str, list[str]]:
-        """Wait until the targets have everything. Return the Members of all groups for which that was found."""
+    async def _hand_over(self, fence: int) -> dict[str, Any]:
+        """Wait until the targets have everything. Return the fields `members` and `instance_ids` of the switch."""
         while (shard_map := self._map()) is not None:
             try:
                 reports = await together(self._final_reports(shard_map, source, fence) for source in shard_map.sources)
@@ -165,7 +166,9 @@ class Resharding:
             vectors = [inherited_vector(shard_map, target, by_source) for target in shard_map.targets]
             pairs = zip(shard_map.targets, vectors, strict=True)
             await together(_catch_up(self._shards, target, vector, FENCE_S) for target, vector in pairs)
-            return {group.name: list(group.members) for group in (*shard_map.sources, *shard_map.targets)}
+            members = {group.name: list(group.members) for group in (*shard_map.sources, *shard_map.targets)}
+            ids = {source.name: [own.instance_id for own in by_source[source.number]] for source in shard_map.sources}
+            return {"members": members, "instance_ids": ids}
         raise NotReady("the resharding has ended")
 
     async def _final_reports(self, shard_map: ShardMap, source: Shard, fence: int) -> list[Report]:
@@ -190,28 +193,12 @@ def _check_whole(shard_map: ShardMap) -> None:
 def inherited_vector(shard_map: ShardMap, target: Shard, reports: Mapping[int, Sequence[Report]]) -> str:
     """Return a change vector that counts only versions that a target has, as far as they are in its buckets.
 
-    Only a source's own instances have made versions with their ids, so it alone decides about those entries. Any other
-    id may have versions in all sources, and counts as far as all of them have it. `reports` has the feeder's first.
+    `reports` has those of each source's instances, the feeder's first.
     """
     sources = [source for source in shard_map.sources if sharding.intersection(source.buckets, target.buckets)]
-    vectors = [entries_of(reports[source.number][0].vector) for source in sources]
-    inherited: dict[str, tuple[str, int]] = {}
-    for source, vector in zip(sources, vectors, strict=True):
-        own_ids = {report.instance_id for report in reports[source.number]}
-        for id, (tag, etag) in vector.items():
-            counted = etag if id in own_ids else min(other.get(id, ("", 0))[1] for other in vectors)
-            if counted > inherited.get(id, ("", 0))[1]:
-                inherited[id] = (tag, counted)
-    if len(inherited) > VECTOR_ENTRIES_MAX:
+    vectors = [reports[source.number][0].vector for source in sources]
+    lineages = [{*source.lineage, *(report.instance_id for report in reports[source.number])} for source in sources]
+    inherited = common_vector(vectors, lineages)
+    if len(entries_of(inherited)) > VECTOR_ENTRIES_MAX:
         raise CannotFinish(f"the change vectors of {target.title} would have more than {VECTOR_ENTRIES_MAX} entries")
-    return ", ".join(f"{tag}:{etag}-{id}" for id, (tag, etag) in inherited.items())
-
-
-def entries_of(vector: str) -> dict[str, tuple[str, int]]:
-    """Return the tag and the etag of each entry of a change vector, by its id."""
-    entries = {}
-    for entry in filter(None, vector.split(", ")):
-        tag, _, rest = entry.partition(":")
-        etag, _, id = rest.partition("-")
-        entries[id] = (tag, int(etag))
-    return entries
+    return inherited

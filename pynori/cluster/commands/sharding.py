@@ -10,7 +10,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import backups, databases, instance_files, levels
+from pynori.cluster.commands import backups, databases, inheritance, instance_files, levels
+from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.records import Record, group_id, instances
@@ -48,6 +49,7 @@ def add_shard(view: View, fields: Fields, index: int) -> int:
     number: int = shard_map.settings["NextNumber"]
     record = _change_settings(view, shard_map.record_name, {"NextNumber": number + 1}, index)
     _add_group(view, record, number, fields["group"], State.SERVING, index)
+    inheritance.copy_subscriptions(view, shard_map.record_name, sharding.group_name(shard_map.name, number))
     return number
 
 
@@ -99,7 +101,7 @@ def switch(view: View, fields: Fields, index: int) -> None:
     """Let the targets serve in the place of the fenced sources.
 
     fields: database, id, at; fence, the raft index of the fence; members, by the name of each source
-    and target, as they were when the proposer found the targets complete.
+    and target, as they were when the proposer found the targets complete; instance_ids, by the name of each source.
     """
     shard_map = _resharding_map(view, fields)
     sources, targets = shard_map.sources, shard_map.targets
@@ -109,6 +111,7 @@ def switch(view: View, fields: Fields, index: int) -> None:
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed since they were fenced")
     _check_same_buckets(sources, [{"Buckets": target.buckets} for target in targets])
 
+    _hand_down(view, sources, targets, fields["instance_ids"], index)
     for target in targets:
         _set_state(view, target.name, State.SERVING, index)
     for source in sources:
@@ -175,6 +178,27 @@ def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], 
     record = {**sharding.shared_fields(like), "DatabaseName": name, "RollingIndexes": {}, SHARD: own}
     view.put_record({**record, "Topology": databases.stamped(topology, index)}, index)
     view.put("creating", name.lower(), {"nodes": nodes})
+
+
+def _hand_down(
+    view: View, sources: Sequence[Shard], targets: Sequence[Shard], instance_ids: Mapping[str, list[str]], index: int
+) -> None:
+    """Give the targets the lineage of their sources, and the positions of their subscriptions and tasks."""
+    sources = [_extend_lineage(view, source, instance_ids[source.name], index) for source in sources]
+    task_ids = [str(status_id(task)) for task in inheritance.etl_tasks_of(view.record(sources[0].name))]
+    for target in targets:
+        parents = [source for source in sources if sharding.intersection(source.buckets, target.buckets)]
+        _extend_lineage(view, target, [id for parent in parents for id in parent.lineage], index)
+        if parents:
+            inheritance.inherit_positions(view, parents, target, task_ids)
+        else:
+            inheritance.copy_subscriptions(view, sources[0].name, target.name)
+
+
+def _extend_lineage(view: View, group: Shard, ids: Sequence[str], index: int) -> Shard:
+    record = view.record(group.name)
+    view.put_record({**record, SHARD: {**record[SHARD], "Lineage": sorted({*group.lineage, *ids})}}, index)
+    return Shard.of(view.record(group.name))
 
 
 def _check_room(view: View, added_count: int, shard_count: int) -> None:

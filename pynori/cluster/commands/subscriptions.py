@@ -2,6 +2,9 @@
 
 Each has the fields `database` and `group`, so that none reaches a later database of the same name. An embedded database
 applies the same functions to a table of its own.
+
+Each shard of a sharded database has an entry of its own for a subscription. Only `acknowledge` is about one of them.
+The other commands change all alike, whichever shard they name.
 """
 
 from __future__ import annotations
@@ -13,11 +16,16 @@ from pynori_core.documents import merge_vectors
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model import sharding
+from pynori.cluster.model.lineage import entries_of as vector_entries
 from pynori.cluster.model.records import group_id
+from pynori.cluster.model.sharding import Shard, ShardMap, State
 from pynori.errors import AlreadyExists, DatabaseDoesNotExist, LimitExceeded, RaftConcurrency, SubscriptionDoesNotExist
 
 TABLE = "subscriptions"
 RECORD_FIELD = "Subscriptions"  # holds the entries in a backup, and in the configuration of a folder
+# In a new entry or in changes, for a sharded database: by the id of each shard's group, its `Seen` and `Etags`.
+STARTS = "Starts"
 Entry = dict[str, Any]
 # After a change of one of these, what workers have read does not count.
 _VERSIONED = ("SubscriptionName", "Query", "IncludeDeletions", "ArchivedDataProcessingBehavior", "Seen", "Etags")
@@ -27,8 +35,17 @@ def key_of(database: str, name: str) -> str:
     return f"{database.lower()}/{name.lower()}"
 
 
+def entries_of(view: View, database: str) -> list[Entry]:
+    return [view.get(TABLE, key) for key in sorted(view.keys(TABLE, key_of(database, "")))]
+
+
 def create(view: View, fields: Fields, index: int) -> Entry:
     """fields: entry; its id may be 0 and its name empty. Returns it as it is stored."""
+    created = [_create(view, shard, index) for shard in _for_each_shard(view, fields, "entry")]
+    return created[0]
+
+
+def _create(view: View, fields: Fields, index: int) -> Entry:
     entry = fields["entry"]
     others = [view.get(TABLE, key) for key in view.keys(TABLE, _key(view, fields, ""))]
     if len(others) >= limits.SUBSCRIPTIONS_MAX:
@@ -46,12 +63,20 @@ def create(view: View, fields: Fields, index: int) -> Entry:
 
 def update(view: View, fields: Fields, index: int) -> Entry:
     """fields: name, changes. Returns the new entry."""
-    key, entry = _find(view, fields)
-    changed = {**entry, **fields["changes"]}
-    if any(changed[field] != entry[field] for field in _VERSIONED):
-        changed["Version"] = index
-    view.delete(TABLE, key)
-    return _put_new(view, fields, changed)
+    shards = _for_each_shard(view, fields, "changes")
+    is_new_version = any(_needs_new_version(view, shard) for shard in shards)
+    updated = []
+    for shard in shards:
+        key, entry = _find(view, shard)
+        version = index if is_new_version else entry["Version"]
+        view.delete(TABLE, key)
+        updated.append(_put_new(view, shard, {**entry, "Version": version, **shard["changes"]}))
+    return updated[0]
+
+
+def _needs_new_version(view: View, fields: Fields) -> bool:
+    _, entry = _find(view, fields)
+    return any(fields["changes"].get(field, entry[field]) != entry[field] for field in _VERSIONED)
 
 
 def acknowledge(view: View, fields: Fields, index: int) -> None:
@@ -63,22 +88,60 @@ def acknowledge(view: View, fields: Fields, index: int) -> None:
     etags = {id: max(etag, entry["Etags"].get(id, 0)) for id, etag in changes["Etags"].items()}
     position = {"Seen": merge_vectors(entry["Seen"], changes["Seen"]), "Etags": entry["Etags"] | etags}
     view.put(TABLE, key, {**entry, **changes, **position})
+    if fields["group"] and sharding.state_of(record := view.record(fields["database"])) is State.RETIRED:
+        _acknowledge_in_successors(view, Shard.of(record), view.get(TABLE, key))
+
+
+def _acknowledge_in_successors(view: View, retired: Shard, entry: Entry) -> None:
+    """Pass on a position that a shard has reached after its switch, so that the batch is not delivered again."""
+    entries = vector_entries(entry["Seen"]).items()
+    own_versions = ", ".join(f"{tag}:{etag}-{id}" for id, (tag, etag) in entries if id in entry["Etags"])
+    for successor in ShardMap(view.groups(retired.name)).shards:
+        key = key_of(successor.name, entry["SubscriptionName"])
+        heir = view.get(TABLE, key)
+        shared = sharding.intersection(successor.buckets, retired.buckets)
+        if shared and heir is not None and heir["Version"] == entry["Version"]:
+            seen = entry["Seen"] if shared == successor.buckets else own_versions
+            view.put(TABLE, key, {**heir, "Seen": merge_vectors(heir["Seen"], seen)})
 
 
 def drop(view: View, fields: Fields, index: int) -> None:
     """Have the responsible node disconnect workers. fields: name; worker, "": all."""
-    key, entry = _find(view, fields)
-    view.put(TABLE, key, {**entry, "Dropped": {"Index": index, "WorkerId": fields["worker"]}})
+    for shard in _for_each_shard(view, fields):
+        key, entry = _find(view, shard)
+        view.put(TABLE, key, {**entry, "Dropped": {"Index": index, "WorkerId": fields["worker"]}})
 
 
 def delete(view: View, fields: Fields, index: int) -> None:
     """fields: name."""
-    view.delete(TABLE, _key(view, fields, fields["name"]))
+    for shard in _for_each_shard(view, fields):
+        view.delete(TABLE, _key(view, shard, fields["name"]))
 
 
 def forget_database(view: View, database: str) -> None:
     for key in view.keys(TABLE, key_of(database, "")):
         view.delete(TABLE, key)
+
+
+def _for_each_shard(view: View, fields: Fields, settings_field: str = "") -> list[Fields]:
+    """Return the fields of a command once for each shard, or just once for an unsharded database.
+
+    settings_field: the one that may hold a position. With `is_alone` in the fields, the command is for one shard only.
+    """
+    _key(view, fields, "")
+    settings = fields.get(settings_field, {})
+    is_sharded = bool(fields["group"]) and sharding.is_shard(view.record(fields["database"]))
+    if (not is_sharded and STARTS not in settings) or fields.get("is_alone"):
+        return [fields]
+    shards = ShardMap(view.groups(fields["database"])).shards if is_sharded else ()
+    addressed = [{**fields, "database": shard.name, "group": shard.group_id} for shard in shards]
+    if STARTS not in settings and not settings.get("Seen"):
+        return list(addressed)
+    starts = settings.get(STARTS, {})
+    if not shards or any(shard.group_id not in starts for shard in shards):
+        raise RaftConcurrency(f"the shards of database '{sharding.plain_name(fields['database'])}' have changed")
+    common = {field: value for field, value in settings.items() if field != STARTS}
+    return [{**shard, settings_field: common | starts[shard["group"]]} for shard in addressed]
 
 
 def _key(view: View, fields: Fields, name: str) -> str:

@@ -53,6 +53,7 @@ class Shard:
     buckets: Buckets
     state: State
     topology: Mapping[str, Any]
+    lineage: tuple[str, ...] = ()  # see `lineage.py`
 
     @classmethod
     def of(cls, record: Mapping[str, Any]) -> Shard:
@@ -60,7 +61,8 @@ class Shard:
         topology = record["Topology"]
         buckets = tuple((start, end) for start, end in own["Buckets"])
         group_id = topology["DatabaseTopologyIdBase64"]
-        return cls(record["DatabaseName"], own["Number"], group_id, buckets, State(own["State"]), topology)
+        lineage = tuple(own.get("Lineage", ()))
+        return cls(record["DatabaseName"], own["Number"], group_id, buckets, State(own["State"]), topology, lineage)
 
     @property
     def members(self) -> Sequence[str]:
@@ -218,6 +220,10 @@ def without_sharding(record: Mapping[str, Any]) -> dict[str, Any]:
 
 def count(buckets: Buckets) -> int:
     return sum(end - start for start, end in buckets)
+
+
+def contains(buckets: Buckets, bucket: int) -> bool:
+    return any(start <= bucket < end for start, end in buckets)
 
 
 def union(sets: Iterable[Iterable[Sequence[int]]]) -> Buckets:

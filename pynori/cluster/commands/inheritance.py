@@ -1,0 +1,118 @@
+"""Hands the positions of subscriptions and ETL tasks from the groups that a resharding replaces to their successors.
+
+A copied document keeps its change vector, so a position's vector of finished versions (`Seen`) holds in a successor as
+it does on another instance. The vectors of several sources are combined by `lineage.common_vector`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from pynori_core.documents import id_bucket
+
+from pynori.cluster.commands import subscriptions
+from pynori.cluster.commands.view import View
+from pynori.cluster.model import sharding
+from pynori.cluster.model.lineage import common_vector
+from pynori.cluster.model.records import Record, all_tasks
+from pynori.cluster.model.sharding import Shard, ShardMap
+
+STATUSES = "task_statuses"  # a table
+Progress = Mapping[str, Any]  # of one script of an ETL task: `Progress` of `server/tasks/etl/pipeline.py`
+_ETL_LISTS = ("RavenEtls", "SqlEtls", "OlapEtls", "QueueEtls")
+
+
+def inherit_positions(view: View, sources: Sequence[Shard], target: Shard, task_ids: Sequence[str]) -> None:
+    """Give a target the subscriptions of its sources, and the progress of the ETL tasks with these status ids."""
+    _inherit_subscriptions(view, sources, target)
+    statuses = dict(view.get(STATUSES, target.name.lower()) or {})
+    for id in task_ids:
+        by_source = [(view.get(STATUSES, source.name.lower()) or {}).get(id, {}) for source in sources]
+        for script in sorted({script for status in by_source for script in status}):
+            progress = _combined([status.get(script, {}) for status in by_source], sources, target)
+            statuses[id] = {**statuses.get(id, {}), script: progress}
+    if statuses:
+        view.put(STATUSES, target.name.lower(), statuses)
+
+
+def etl_tasks_of(record: Record) -> list[Mapping[str, Any]]:
+    """Return the outgoing ETL tasks of a record."""
+    listed = [task for name in _ETL_LISTS if isinstance(record.get(name), list) for task in record[name]]
+    return [task for task in all_tasks(record) if task in listed]
+
+
+def copy_subscriptions(view: View, source_name: str, target_name: str) -> None:
+    """Give a new, empty shard the subscriptions of another one."""
+    for entry in subscriptions.entries_of(view, source_name):
+        key = subscriptions.key_of(target_name, entry["SubscriptionName"])
+        view.put(subscriptions.TABLE, key, {**entry, "Seen": "", "Etags": {}})
+
+
+def _inherit_subscriptions(view: View, sources: Sequence[Shard], target: Shard) -> None:
+    for entry in subscriptions.entries_of(view, sources[0].name):
+        name = entry["SubscriptionName"]
+        entries = [view.get(subscriptions.TABLE, subscriptions.key_of(source.name, name)) for source in sources]
+        vectors = [own["Seen"] if own else "" for own in entries]
+        seen = common_vector(vectors, [source.lineage for source in sources])
+        view.put(subscriptions.TABLE, subscriptions.key_of(target.name, name), {**entry, "Seen": seen, "Etags": {}})
+
+
+def _combined(stored: Sequence[Progress], sources: Sequence[Shard], target: Shard) -> Progress:
+    """Return the progress of a script in a target. A source that has not followed the last reset has sent nothing."""
+    generation = max(progress.get("Generation", 0) for progress in stored)
+    valid = [progress if progress.get("Generation") == generation else {} for progress in stored]
+    present = [progress for progress in valid if progress]
+    vectors = [progress.get("Position", {}).get("Seen", "") for progress in valid]
+    position: dict[str, Any] = {"Seen": common_vector(vectors, [source.lineage for source in sources])}
+    if "Target" in present[0]["Position"]:
+        position["Target"] = present[0]["Position"]["Target"]
+    # A source's count goes to one of its successors, so that the sum over all shards stays.
+    counted = [progress for progress, source in zip(valid, sources, strict=True) if _has_first_bucket(target, source)]
+    return {
+        "Generation": generation,
+        "Retries": min(progress["Retries"] for progress in present),
+        "Discards": min(progress["Discards"] for progress in present),
+        "Position": position,
+        "Failures": [failure for progress in present for failure in _failures_in(progress, target)],
+        "Loaded": sum(progress.get("Loaded", 0) for progress in counted),
+        "SucceededAt": max(progress["SucceededAt"] or "" for progress in present) or None,
+    }
+
+
+def _has_first_bucket(target: Shard, source: Shard) -> bool:
+    return sharding.contains(target.buckets, source.buckets[0][0])
+
+
+def _failures_in(progress: Progress, shard: Shard) -> list[Mapping[str, Any]]:
+    failures = progress["Failures"]
+    return [failure for failure in failures if sharding.contains(shard.buckets, id_bucket(failure["DocumentId"]))]
+
+
+def follow_late_batch(view: View, record: Record, task_id: str, status: Mapping[str, Progress]) -> None:
+    """Set the successors of a retired group back to the position of an ETL batch that ended after the switch.
+
+    That batch may have overwritten newer versions that a successor had sent already, so they are sent again.
+    """
+    retired = Shard.of(record)
+    before = (view.get(STATUSES, retired.name.lower()) or {}).get(task_id, {})
+    late = {script: progress for script, progress in status.items() if progress != before.get(script)}
+    for successor in ShardMap(view.groups(retired.name)).shards:
+        if not sharding.intersection(successor.buckets, retired.buckets):
+            continue
+        statuses = view.get(STATUSES, successor.name.lower()) or {}
+        scripts = dict(statuses.get(task_id, {}))
+        for script, progress in late.items():
+            scripts[script] = _set_back(scripts.get(script), successor, progress, retired)
+        view.put(STATUSES, successor.name.lower(), {**statuses, task_id: scripts})
+
+
+def _set_back(own: Progress | None, successor: Shard, late: Progress, retired: Shard) -> Progress:
+    if own is None:  # the late batch was the script's first
+        return {**late, "Position": {}, "Failures": [], "Loaded": 0}
+    if own["Generation"] < late["Generation"]:
+        return own
+    late_seen = late["Position"].get("Seen", "") if own["Generation"] == late["Generation"] else ""
+    seen = common_vector([own["Position"].get("Seen", ""), late_seen], [successor.lineage, retired.lineage])
+    kept = {field: value for field, value in own["Position"].items() if field == "Target"}
+    return {**own, "Position": {**kept, "Seen": seen}}
