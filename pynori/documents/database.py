@@ -437,7 +437,10 @@ class Database:
         Such a read blocks, so on the event loop it raises WrongShard. Indexes must not use this, because nothing tells
         them when those documents change.
         """
-        snapshot = self.snapshot()
+        return self.widen(self.snapshot())
+
+    def widen(self, snapshot: DocumentSnapshot) -> DocumentSnapshot:
+        """Make a snapshot of this database one like `wide_snapshot` returns, and return it."""
         if (reads := self.blocking_reads()) is not None:
             snapshot.elsewhere = reads.read
         return snapshot

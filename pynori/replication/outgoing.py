@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import closing
-from dataclasses import dataclass, field
+from contextlib import closing, suppress
+from dataclasses import dataclass, field, replace
 from datetime import datetime
 from functools import partial
 from typing import Any, TypeVar
@@ -26,6 +26,7 @@ from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.replication import forks, messages
 from pynori.replication.contents import send_contents
 from pynori.replication.delay import Delay
+from pynori.replication.fan_out import FanOut, TargetShard, covers_all_buckets
 from pynori.replication.lineage import Lineage
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
@@ -40,6 +41,7 @@ Message = TypeVar("Message")
 OPERATION = "replication"
 VERSION = 1
 INTERNAL, EXTERNAL = "Internal", "External"  # kinds of links: within a group, or from outside
+SHARDS_LOOK_S = 0.5  # between two looks at the links to a sharded target
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,7 +55,8 @@ class Destination:
     task_id: int = 0  # of an external replication
     delay_ms: int = 0  # the age at which a change is sent
     successor: str = ""  # the id of a group that replaces this shard, and that the link feeds
-    buckets: bytes | None = field(default=None, repr=False)  # of that group; it gets no other documents
+    shard_id: str = ""  # the id of the group of a shard in another database, for a link of a `FanOut`
+    buckets: bytes | None = field(default=None, repr=False)  # of either group; it gets no other documents
     bytes_per_second: int = 0  # while the link catches up; 0: no limit
 
     @property
@@ -66,6 +69,13 @@ class Destination:
         if self.successor:
             return f"resharding into {self.name}"
         return owner_of(self.name) if self.is_internal else f"external replication {self.name} ({self.task_id})"
+
+    def to_shard(self, shard: TargetShard) -> Destination:
+        """Return where a task sends the documents of one shard of its target."""
+        name = f"{self.name} to {shard.name}"
+        return replace(
+            self, name=name, database=shard.name, urls=(shard.url,), shard_id=shard.id, buckets=shard.bitmap()
+        )
 
 
 def owner_of(tag: str) -> str:
@@ -167,7 +177,8 @@ class OutgoingLink:
                 log.info("replication", f"{self._owner} {self._pause}", db=self._database.name)
                 await self._resumed.wait()
             try:
-                await self._link(await _address(self.destination, self._tls))
+                target = await _address(self.destination, self._tls)
+                await (self._link(target) if isinstance(target, str) else self._link_to_shards(target))
             except PynoriError as error:
                 if self.connected_at is not None:
                     pause_ms = 0
@@ -214,6 +225,51 @@ class OutgoingLink:
             raise ChannelClosed(f"{url} did not send its position in time") from None
         finally:
             channel.close()
+
+    async def _link_to_shards(self, shards: Sequence[TargetShard]) -> None:
+        """Keep a link to each shard of the target and report them as one, until a pause or the end of its sharding."""
+        fan_out = FanOut(self._open_to_shard, self._close_to_shard)
+        try:
+            while not self._pause:
+                await fan_out.follow(shards)
+                await asyncio.sleep(SHARDS_LOOK_S)
+                self._add_up(fan_out.links)
+                if not self.is_connected:
+                    with suppress(Unavailable):  # the links say why
+                        target = await _address(self.destination, self._tls)
+                        if isinstance(target, str):
+                            return
+                        shards = target
+        finally:
+            await fan_out.follow(())
+
+    def _open_to_shard(self, shard: TargetShard) -> OutgoingLink:
+        destination = self.destination.to_shard(shard)
+        return OutgoingLink(
+            self._database, destination, self._hello, self._clock, lambda: None, self._tls, self._lineage
+        )
+
+    async def _close_to_shard(self, link: OutgoingLink) -> None:
+        """This link goes on keeping the tombstones that some shard lacks."""
+        await link.close()
+        self._database.tombstones.release(link.destination.owner)
+
+    def _add_up(self, links: Sequence[OutgoingLink]) -> None:
+        """Take over the state of the links to all shards. The target has what all of them have."""
+        self.accepted = min(link.accepted for link in links)
+        self.sent = min(link.sent for link in links)
+        self.sent_items = sum(link.sent_items for link in links)
+        self.sent_batches = sum(link.sent_batches for link in links)
+        self.sent_bytes = sum(link.sent_bytes for link in links)
+        self._database.tombstones.hold(self._owner, self.accepted)
+        failures = (f"{link.destination.database}: {link.failure}" for link in links if link.failure)
+        self._failure = next(failures, "")
+        self._note_failure()
+        if all(link.is_connected for link in links):
+            self.confirmed_at = self._clock.now()
+            self.connected_at = self.connected_at or self.confirmed_at
+        else:
+            self.connected_at = None
 
     def _trusted_etags(self) -> dict[str, int]:
         if not self.destination.is_internal:
@@ -409,10 +465,23 @@ class _Connection:
 async def ask_position(
     database: Database, destination: Destination, hello: Mapping[str, Any], tls: ClientTls | None
 ) -> Accepted:
-    """The first message of a link, which is closed again. Raises: PynoriError."""
+    """The first message of a link, which is closed again. Raises: PynoriError.
+
+    Of a sharded target, it is that of the shard that has come furthest.
+    """
+    target = await _address(destination, tls)
+    if isinstance(target, str):
+        return await _ask_position_at(target, database, destination, hello, tls)
+    shards = map(destination.to_shard, target)
+    positions = await asyncio.gather(*(ask_position(database, shard, hello, tls) for shard in shards))
+    return max(positions, key=lambda accepted: accepted.position)
+
+
+async def _ask_position_at(
+    url: str, database: Database, destination: Destination, hello: Mapping[str, Any], tls: ClientTls | None
+) -> Accepted:
     changed = asyncio.Event()
     connection = _Connection(changed)
-    url = await _address(destination, tls)
     with closing(await _connect(database, destination, url, {**hello, "asks": True}, connection, tls)):
         while not connection.replies:
             connection.raise_if_lost()
@@ -435,19 +504,27 @@ async def _connect(
     whole = {**hello, "version": VERSION, "kind": kind, "database": destination.database}
     if destination.successor:
         whole["successor"] = destination.successor
+    if destination.shard_id:
+        whole["shard"] = destination.shard_id
     external_tls = tls if is_secure(url) else None
     tls = only_nodes(tls) if destination.is_within_cluster else external_tls
     return await connect(url, OPERATION, whole, connection.take, connection.end, tls)
 
 
-async def _address(destination: Destination, tls: ClientTls | None) -> str:
-    if destination.is_within_cluster:
+async def _address(destination: Destination, tls: ClientTls | None) -> str | list[TargetShard]:
+    if destination.is_within_cluster or destination.shard_id:
         return destination.urls[0]
-    return await find_instance(destination.urls, destination.database, tls)
+    return await find_target(destination.urls, destination.database, tls)
 
 
 async def find_instance(urls: Sequence[str], database: str, tls: ClientTls | None = None) -> str:
-    """The address of the database's first member, from the first node that answers.
+    """Return the address of a node that takes the documents of a database, or some of them. Raises Unavailable."""
+    target = await find_target(urls, database, tls)
+    return target if isinstance(target, str) else target[0].url
+
+
+async def find_target(urls: Sequence[str], database: str, tls: ClientTls | None = None) -> str | list[TargetShard]:
+    """The address of the database's first member, or its shards, from the first node that answers.
 
     Raises: Unavailable, with the answer of each address.
     """
@@ -460,14 +537,24 @@ async def find_instance(urls: Sequence[str], database: str, tls: ClientTls | Non
     raise Unavailable(f"database '{database}' was not found: {'; '.join(failures) or 'no address is known'}")
 
 
-def _ask(url: str, database: str, tls: ClientTls | None) -> str:
+def _ask(url: str, database: str, tls: ClientTls | None) -> str | list[TargetShard]:
     with HttpClient(url, limits.CHANNEL_OPEN_MS, tls) as client:
-        answer = client.request("GET", f"/topology?name={quote(database)}")
+        answer = client.request("GET", f"/topology?name={quote(database)}&shards=true")
     try:
-        nodes = msgspec.json.decode(answer)["Nodes"]
+        topology = msgspec.json.decode(answer)
+        nodes = topology["Nodes"]
+        shards = msgspec.convert(topology.get("Shards"), list[TargetShard] | None)
         members = [str(node["Url"]) for node in nodes if node.get("ServerRole") == "Member"]
     except (msgspec.DecodeError, TypeError, KeyError, AttributeError):
         raise Unavailable("the response is not a topology; redirects are not followed") from None
     if not members:
         raise Unavailable(f"no node of database '{database}' is a member now")
-    return str(Address.parse(members[0]).secure()) if client.is_secure else members[0]
+
+    def address(url: str) -> str:
+        return str(Address.parse(url).secure()) if client.is_secure else url
+
+    if shards is None:
+        return address(members[0])
+    if not covers_all_buckets(shards):
+        raise Unavailable(f"a shard of database '{database}' is lost")
+    return [msgspec.structs.replace(shard, url=address(shard.url)) for shard in shards if shard.buckets]

@@ -198,7 +198,7 @@ def read_batch(
     busy: as in SubscriptionScan. Raises: PynoriError.
     """
     vector = database.change_vector  # before the snapshot, which then has all of it
-    with closing(database.snapshot()) as snapshot:
+    with closing(database.wide_snapshot()) as snapshot:
         while True:
             try:
                 return _Reading(entry, database, snapshot, clock, count_max, busy, is_long).read(ranges, vector)

@@ -10,7 +10,8 @@ import contextlib
 import json
 import socket
 from collections.abc import Awaitable, Callable
-from typing import Any, cast
+from datetime import datetime
+from typing import Any, Protocol, cast
 
 import msgspec
 from pynori_core.bulk import object_end
@@ -23,6 +24,7 @@ from pynori.errors import (
     DatabaseDoesNotExist,
     Forbidden,
     PynoriError,
+    ShardUnavailable,
     StorageFailed,
     SubscriptionClosed,
     SubscriptionDoesNotExist,
@@ -32,14 +34,16 @@ from pynori.errors import (
 from pynori.runtime import log
 from pynori.runtime.clock import wire_time
 from pynori.runtime.scheduling.fair_pool import work_for
-from pynori.subscriptions.feed import Feed, Strategy, Worker
-from pynori.subscriptions.part import Moved, Restarted, Subscriptions
+from pynori.subscriptions.batches import Batch
+from pynori.subscriptions.feed import Strategy, Worker
+from pynori.subscriptions.part import Moved, Restarted
 
 VERSIONS = (53_000, 51_000, 50_000, 41_400, 40)
 ACCEPTED = b'{"Type":"ConnectionStatus","Status":"Accepted"}'
 END_OF_BATCH = b'{"Type":"EndOfBatch"}'
 CONFIRM = b'{"Type":"Confirm"}'
 HEARTBEAT = b"\r\n"
+_OUTAGES = (Unavailable, StorageFailed, ShardUnavailable)
 
 
 class Header(msgspec.Struct, rename="pascal"):
@@ -66,6 +70,27 @@ class NothingLeft(SubscriptionClosed):
     code = "subscription_exhausted"
 
 
+class Batches(Protocol):
+    """What a worker uses of a `Feed`, or of the feeds of all shards."""
+
+    async def admit(self, worker: Worker) -> None: ...
+    async def next_batch(self, worker: Worker) -> Batch | None: ...
+    async def acknowledge(self, worker: Worker) -> None: ...
+
+
+class Served(Protocol):
+    """What a worker uses of `Subscriptions`, or of those of a sharded database."""
+
+    @property
+    def node_tag(self) -> str: ...
+    @property
+    def database_name(self) -> str: ...
+    def now(self) -> datetime: ...
+    async def catch_up(self) -> None: ...
+    def join(self, name: str) -> Batches: ...
+    def leave(self, feed: Any, worker: Worker) -> None: ...
+
+
 class WorkerConnection(asyncio.Protocol):
     """The connection of one subscription worker.
 
@@ -75,7 +100,7 @@ class WorkerConnection(asyncio.Protocol):
     _transport: asyncio.Transport
     _task: asyncio.Task[None]
 
-    def __init__(self, admit: Callable[[str], None], find: Callable[[str], Awaitable[Subscriptions]]) -> None:
+    def __init__(self, admit: Callable[[str], None], find: Callable[[str], Awaitable[Served]]) -> None:
         self.on_lost: Callable[[], None] = lambda: None
         self._admit, self._find = admit, find
         self._loop = asyncio.get_running_loop()
@@ -216,17 +241,16 @@ class WorkerConnection(asyncio.Protocol):
         response = {"Status": status, "Message": message, "Version": version}
         self._write(json.dumps(response | {"LicensedFeatures": {"DataCompression": False}}).encode())
 
-    async def _work(self, subscriptions: Subscriptions, options: Options) -> None:
-        self._node_tag = subscriptions.database.node_tag
-        work_for(subscriptions.database.name)
-        if subscriptions.host.has_majority():
-            await subscriptions.host.confirm_majority()  # another node may have just created it
+    async def _work(self, subscriptions: Served, options: Options) -> None:
+        self._node_tag = subscriptions.node_tag
+        work_for(subscriptions.database_name)
+        await subscriptions.catch_up()
         peer = self._transport.get_extra_info("peername")
         count_max = min(max(1, options.max_docs_per_batch or 4_096), limits.SUBSCRIPTION_BATCH_DOCUMENTS_MAX)
         worker = Worker(
             (options.worker_id or guid())[:100], options.strategy or Strategy.OPEN_IF_FREE, count_max,
             bool(options.close_when_no_docs_left), f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else "local",
-            wire_time(subscriptions.host.clock.now()), self._end, self._probe,
+            wire_time(subscriptions.now()), self._end, self._probe,
         )  # fmt: skip
         feed = subscriptions.join(options.subscription_name)
         try:
@@ -237,7 +261,7 @@ class WorkerConnection(asyncio.Protocol):
         finally:
             subscriptions.leave(feed, worker)
 
-    async def _deliver(self, feed: Feed, worker: Worker) -> None:
+    async def _deliver(self, feed: Batches, worker: Worker) -> None:
         batch = await feed.next_batch(worker)
         if batch is None:
             raise NothingLeft("the subscription has no documents left")
@@ -264,7 +288,7 @@ def _last_message(reason: PynoriError, node_tag: str) -> dict[str, Any]:
     elif isinstance(reason, SubscriptionClosed):
         status = "Closed"
         data = {"CanReconnect": isinstance(reason, Restarted), "NoDocsLeft": isinstance(reason, NothingLeft)}
-    elif isinstance(reason, Unavailable | StorageFailed) and not isinstance(reason, DatabaseDoesNotExist | Corrupt):
+    elif isinstance(reason, _OUTAGES) and not isinstance(reason, DatabaseDoesNotExist | Corrupt):
         status = "Redirect"  # also for a full disk, after which this node recovers or another takes over
         data = {
             "CurrentTag": node_tag, "RedirectedTag": (reason.tag or None) if isinstance(reason, Moved) else None,

@@ -16,7 +16,7 @@ from pynori_core.documents import canonical_vector, merge_vectors
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.wire import counts_of
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, SubscriptionDoesNotExist
 from pynori.parts.fields import NUMBER, SWITCH, TEXT, typed
 
 Entry = Mapping[str, Any]
@@ -55,6 +55,21 @@ class Store(ABC):
     def is_gone(self) -> bool:
         """Whether the database has been deleted."""
         return False
+
+    def known(self, name: str = "", id: int = 0) -> Entry:
+        """Return an entry, by its id if one is given. Raises SubscriptionDoesNotExist."""
+        entry = next((entry for entry in self.all() if entry["SubscriptionId"] == id), None) if id else self.get(name)
+        if entry is None:
+            raise missing_subscription("id", id) if id else missing_subscription("name", name)
+        return entry
+
+    async def starts_of_shards(self, start: str) -> dict[str, Any]:
+        """Return the settings that give each shard its position for a `ChangeVector`; none in an unsharded database."""
+        return {}
+
+
+def missing_subscription(field: str, value: object) -> SubscriptionDoesNotExist:
+    return SubscriptionDoesNotExist(f"Subscription with {field} '{str(value)[:200]}' was not found in server store")
 
 
 class Position(NamedTuple):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import closing
+from datetime import datetime
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -44,6 +45,7 @@ from pynori.subscriptions.definitions import (
     Store,
     checked_options,
     imported,
+    missing_subscription,
     settings_in,
     shown,
 )
@@ -150,6 +152,22 @@ class Subscriptions(Part):
 
     # ---- workers
 
+    @property
+    def node_tag(self) -> str:
+        return self.database.node_tag
+
+    @property
+    def database_name(self) -> str:
+        return self.database.name
+
+    def now(self) -> datetime:
+        return self.host.clock.now()
+
+    async def catch_up(self) -> None:
+        """Hear of a subscription that another node has just created."""
+        if self.host.has_majority():
+            await self.host.confirm_majority()
+
     def join(self, name: str) -> Feed:
         """The feed for a new worker, who calls `admit` at once and `leave` at the end. Raises: PynoriError."""
         if self._is_closed:
@@ -181,7 +199,7 @@ class Subscriptions(Part):
         if self.store.is_gone():
             raise DatabaseDoesNotExist(self.database.name)
         if entry is None:
-            raise _missing("name", name)
+            raise missing_subscription("name", name)
         if entry["Disabled"]:
             raise SubscriptionClosed(f"the subscription '{name}' is disabled and cannot be used until enabled")
         if not self.host.has_majority():
@@ -221,15 +239,12 @@ class Subscriptions(Part):
 
     def known(self, name: str = "", id: int = 0) -> Entry:
         """By its id if one is given. Raises: SubscriptionDoesNotExist."""
-        found = next((e for e in self.store.all() if e["SubscriptionId"] == id), None) if id else self.store.get(name)
-        if found is None:
-            raise _missing("id", id) if id else _missing("name", name)
-        return found
+        return self.store.known(name, id)
 
     async def create(self, given: Mapping[str, Any], request: str = "") -> Entry:
         """given: RavenDB's SubscriptionCreationOptions. request: as in Store. Raises: PynoriError."""
         options = checked_options(given)
-        entry = {**self._defaults, **settings_in(options, self.database)}
+        entry = {**self._defaults, **await self._settings(options)}
         await self._check(entry, entry)
         named = {"SubscriptionName": options.get("Name", "").strip() and options["Name"]}
         fields = {"entry": entry | named | {"SubscriptionId": options.get("Id", 0)}}
@@ -251,10 +266,10 @@ class Subscriptions(Part):
             if (existing := self.store.get(name)) is None:
                 return await self.create(options, request), True
             entry = existing
-        settings = settings_in(options, self.database)
+        settings = await self._settings(options)
         if name.strip() and name.lower() != entry["SubscriptionName"].lower():
             settings["SubscriptionName"] = name
-        if all(entry[field] == value for field, value in settings.items()):
+        if all(entry.get(field) == value for field, value in settings.items()):
             return entry, False
         await self._check({**entry, **settings}, settings)
         return await self._change(entry, settings, request), True
@@ -278,7 +293,7 @@ class Subscriptions(Part):
 
     async def preview(self, given: Mapping[str, Any], count: int) -> Batch:
         """The first batch of a subscription with these options. Raises: PynoriError."""
-        entry = {**self._defaults, **settings_in(checked_options(given), self.database)}
+        entry = {**self._defaults, **await self._settings(checked_options(given))}
         await self._check(entry, {})
         etag, seen = Position.of(entry, self.database)
         clock, batch = self.host.clock, Batch(left=[Range(etag, STREAM_END, seen)], is_complete=False)
@@ -287,6 +302,12 @@ class Subscriptions(Part):
             read = partial(read_batch, entry, self.database, clock, batch.left, count, None, True)
             batch = await asyncio.to_thread(job.step, read)
         return batch
+
+    async def _settings(self, options: Mapping[str, Any]) -> dict[str, Any]:
+        settings = settings_in(options, self.database)
+        if "Seen" in settings:
+            settings |= await self.store.starts_of_shards(options["ChangeVector"])
+        return settings
 
     async def _change(self, entry: Entry, changes: dict[str, Any], request: str = "") -> Entry:
         fields = {"name": entry["SubscriptionName"], "changes": changes}
@@ -425,7 +446,3 @@ def _source_state(entry: Entry, snapshot: DocumentSnapshot) -> object | None:
     if key != EVERY_COMMIT and (counts := snapshot.collection_counts(key)) is not None:
         return counts
     return snapshot.counts(), snapshot.extension_counts(Kind.REVISION)
-
-
-def _missing(field: str, value: object) -> SubscriptionDoesNotExist:
-    return SubscriptionDoesNotExist(f"Subscription with {field} '{str(value)[:200]}' was not found in server store")

@@ -37,7 +37,13 @@ class Shapes:
         found = records.topology_nodes({"DatabaseName": shard_map.name, "Topology": members}, urls)
         if with_shards:
             found["Shards"] = [
-                {"Number": shard.number, "Buckets": shard.buckets, "Url": urls[shard.members[0]]}
+                {
+                    "Number": shard.number,
+                    "Name": shard.name,
+                    "Id": shard.group_id,
+                    "Buckets": shard.buckets,
+                    "Url": urls[shard.members[0]],
+                }
                 for shard in shard_map.shards
                 if urls.get(shard.members[0])
             ]

@@ -87,6 +87,11 @@ class Setting:
     url: str = ""
     node_urls: tuple[str, ...] = ()  # of all nodes of the cluster
 
+    @property
+    def database_name(self) -> str:
+        """The name that clients know: `shop` also for the shard `shop$0`."""
+        return self.database.name.partition("$")[0]
+
 
 class Target(ABC):
     """The destination of one ETL script, which writes batches of entries: changes with what was loaded for them.

@@ -20,7 +20,7 @@ from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Change, Extension, Source, is_possible_id
 from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, Refused, Setting, encode, failure_of
 from pynori.etl.targets.commands import Command, Commands, delete_command
-from pynori.etl.targets.return_tasks import find_harmful_return_task
+from pynori.etl.targets.return_tasks import find_harmful_return_task, is_own_cluster
 from pynori.runtime.net.address import is_secure, without_users
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import jobs
@@ -175,7 +175,7 @@ class DocumentTarget(HalvingTarget):
 
         A request ends between two documents, unless one of them alone is too large for it.
         """
-        with closing(self.setting.database.snapshot()) as snapshot:
+        with closing(self.setting.database.wide_snapshot()) as snapshot:
             encoded, uploads, size_bytes = list[bytes](), list[Command](), 0
             for entry in entries:
                 if size_bytes > limits.ETL_BATCH_SIZE_BYTES // 2:
@@ -194,7 +194,7 @@ class DocumentTarget(HalvingTarget):
 
     @with_our_errors
     def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
-        with closing(self.setting.database.snapshot()) as snapshot:
+        with closing(self.setting.database.wide_snapshot()) as snapshot:
             commands = list(itertools.islice(self._commands_of(snapshot, entry, is_test=True), limits.ETL_BATCH_ITEMS))
         for command in commands:
             if (content := command.pop("content", None)) is not None:
@@ -301,6 +301,9 @@ class DocumentTarget(HalvingTarget):
         at_prefix = snapshot.head(prefix.removesuffix("/"))  # as `users/1/settings` is for `users/1/settings/`
         if at_prefix is not None and self._source.has(at_prefix.collection):
             return True
+        reads = self.setting.database.blocking_reads()
+        if reads is not None:  # ids with one prefix are in any shard. True is safe: each id is then looked at.
+            return reads.has_prefix(prefix)
         return any(self._source.has(document.collection) for document in snapshot.by_prefix(prefix))
 
     def _loaded_among(self, snapshot: DocumentSnapshot, prefix: str, ids: Sequence[str]) -> list[str]:
@@ -398,9 +401,16 @@ class DocumentTarget(HalvingTarget):
         is_own = instance == database.id or (
             self._name.lower() == database.name.lower() and instance in database.change_vector
         )
+        is_own = is_own or self._is_own_sharded_database()
         read, written = ({name.lower() for name in names} for names in (transform.collections, transform.loaded()))
         if is_own and (not read or not written or read & written):
             raise InvalidArgument("the target is the database itself, and the script would read what it writes")
+
+    def _is_own_sharded_database(self) -> bool:
+        """Each shard has another id, so the target is recognized by its name and its address."""
+        database = self.setting.database
+        has_same_name = database.neighbours is not None and self._name.lower() == self.setting.database_name.lower()
+        return has_same_name and is_own_cluster(self._urls, self.setting)
 
 
 def _is_fault(error: RequestFailed) -> bool:

@@ -49,8 +49,10 @@ _PATH_SIZE_MAX: Final = 768  # a key in a bucket has 1,024 bytes
 class _TablesFolder(Folder):
     """Keeps a file out of its table's folder until it is whole, since readers take every file there for Parquet."""
 
+    writer = ""  # tells shards apart, which may add columns to the same file at once
+
     def _unfinished_name(self, name: str) -> str:
-        return f".{hashlib.sha256(name.encode()).hexdigest()[:32]}{UNFINISHED_SUFFIX}"
+        return f".{hashlib.sha256((name + self.writer).encode()).hexdigest()[:32]}{UNFINISHED_SUFFIX}"
 
 
 class ParquetTarget(Target):
@@ -115,9 +117,19 @@ class ParquetTarget(Target):
 
     def open(self) -> None:
         self._destinations = [
-            _TablesFolder(destination.path) if self._format > 1 and isinstance(destination, Folder) else destination
+            self._tables_folder(destination) if self._format > 1 and isinstance(destination, Folder) else destination
             for destination in destinations_of(self.setting.string, self.setting.folders)
         ]
+
+    def _tables_folder(self, folder: Folder) -> Folder:
+        tables_folder = _TablesFolder(folder.path)
+        if self._is_shard:
+            tables_folder.writer = self.setting.database.name
+        return tables_folder
+
+    @property
+    def _is_shard(self) -> bool:
+        return self.setting.database.neighbours is not None
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         self.open()
@@ -219,7 +231,11 @@ class ParquetTarget(Target):
         if self._format > 1 and table not in tables:
             own = {self._id_column(table): STRING, TIME_COLUMN: INTEGER, VERSION_COLUMN: INTEGER}
             tables = tables | {table: own | self._declared.get(table.lower(), {})}
-        return parquet_columns.with_row(tables, table, row, widens=self._format == 1)
+        grown = parquet_columns.with_row(tables, table, row, widens=self._format == 1)
+        if self._format > 1 and self._is_shard and (added := grown[table].keys() - tables[table].keys()):
+            reason = f"the column '{min(added)[:60]}' of '{table}' must be declared, because the database is sharded"
+            raise Refused(reason, TRANSFORMATION)
+        return grown
 
     def _write(self, folder: str, types: Types, rows: list[Row]) -> None:
         writer = hashlib.sha256(f"{self.setting.identity}/{self.setting.database.id}".encode()).hexdigest()[:16]

@@ -172,7 +172,7 @@ def _messages(place: int, entry: Entry, source: str, start: int) -> Iterator[Mes
 
 def _source_path(setting: Setting) -> str:
     """Return the path of the task, and of the script if an earlier one makes events with the same ids."""
-    path = f"/{quote(setting.database.name)}/{quote(setting.task['Name'])}"
+    path = f"/{quote(setting.database_name)}/{quote(setting.task['Name'])}"
     own = {name.lower() for name in setting.transform.collections}
     for script in setting.task["Transforms"]:
         if script["Name"] == setting.transform.name:

@@ -34,9 +34,13 @@ def _writes_to(task: Definition, setting: Setting) -> bool:
     """Return whether a task's target is the database of `setting`, named by the URL of one of its nodes."""
     if task.get("TaskType") != "RavenEtl" or task.get("TaskState") == "Disabled":
         return False
-    has_same_name = str(task.get("DestinationDatabase")).lower() == setting.database.name.lower()
-    urls = set(map(_comparable, task.get("TopologyDiscoveryUrls") or ()))
-    return has_same_name and not urls.isdisjoint(map(_comparable, setting.node_urls))
+    has_same_name = str(task.get("DestinationDatabase")).lower() == setting.database_name.lower()
+    return has_same_name and is_own_cluster(task.get("TopologyDiscoveryUrls") or (), setting)
+
+
+def is_own_cluster(urls: Iterable[str], setting: Setting) -> bool:
+    """Return whether one of some URLs is that of a node on which `setting` was made."""
+    return not set(map(_comparable, urls)).isdisjoint(map(_comparable, setting.node_urls))
 
 
 def _comparable(url: str) -> str:

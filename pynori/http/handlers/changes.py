@@ -7,6 +7,9 @@ never wait for a client: one that falls too far behind is disconnected.
 from __future__ import annotations
 
 import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import cast
 
 import msgspec
@@ -44,26 +47,39 @@ def connect(request: Request) -> Upgrade:
     """Open a WebSocket that reports changes of documents, counters, indexes, operations and the topology."""
     opened = request.open_database()
     opened.changes.check_room()
+    accept = accept_handshake(request)
+    connection = ChangesConnection(opened.changes, opened.name, request.base_url(), request.caller)
+    return Upgrade(WEBSOCKET, connection, accept)
+
+
+def accept_handshake(request: Request) -> bytes:
+    """Return the header field that accepts a WebSocket. Raises BadRequest."""
     fields = request.fields
     given = {name.decode(): fields[name].decode("latin-1") for name in HANDSHAKE_FIELDS if name in fields}
     handshake = ServerProtocol()
     answer = handshake.accept(http11.Request(request.path, Headers(given)))
     if answer.status_code != 101:
         raise BadRequest(f"the request must be a WebSocket handshake: {handshake.handshake_exc}")
-    accept = field("Sec-WebSocket-Accept", answer.headers["Sec-WebSocket-Accept"])
-    connection = ChangesConnection(opened.changes, opened.name, request.base_url(), request.caller)
-    return Upgrade(WEBSOCKET, connection, accept)
+    return field("Sec-WebSocket-Accept", answer.headers["Sec-WebSocket-Accept"])
 
 
-class ChangesConnection(asyncio.Protocol):
-    """One client's socket after the handshake."""
+def parse_command(command: Command) -> tuple[bool, str, str | None]:
+    """Return whether a command begins a watch, its subject and its name. Raises InvalidArgument."""
+    verb, _, subject = command.command.lower().partition("-")
+    if verb not in ("watch", "unwatch"):
+        raise InvalidArgument(f"a command must begin with 'watch-' or 'unwatch-', got '{command.command[:40]}'")
+    name = None if command.param is None else str(command.param)
+    return verb == "watch", subject, NAME_SEPARATOR.join(command.params) if command.params else name
+
+
+class ChangesSocket(asyncio.Protocol, ABC):
+    """One client's socket after the handshake. A subclass carries out its commands."""
 
     _transport: asyncio.Transport
 
-    def __init__(self, feed: ChangeFeed, database_name: str, url: str, caller: Caller = ANYBODY) -> None:
+    def __init__(self, database_name: str, url: str, caller: Caller) -> None:
         self.url = url
         self._caller = caller
-        self._feed = feed
         self._database_name = database_name
         self._loop = asyncio.get_running_loop()
         self._socket = Protocol(Side.SERVER, max_size=limits.CHANGES_COMMAND_SIZE_BYTES_MAX)
@@ -77,12 +93,20 @@ class ChangesConnection(asyncio.Protocol):
         self._transport = cast(asyncio.Transport, transport)
         self.send(FEATURES)
         self._flush()
-        self._feed.join(self)
+        self._joined()
 
     def connection_lost(self, failure: Exception | None) -> None:
         self._is_open = False
         self._set_timer(None)
-        self._feed.leave(self)
+        self._left()
+
+    @abstractmethod
+    def _joined(self) -> None:
+        """Begin to serve the client."""
+
+    @abstractmethod
+    def _left(self) -> None:
+        """Release what the client has watched."""
 
     # ---- commands
 
@@ -96,27 +120,28 @@ class ChangesConnection(asyncio.Protocol):
                     text, self._command = self._command, b""
                     self._answer(text)
 
+    @abstractmethod
     def _answer(self, text: bytes) -> None:
+        """Carry out a command, and confirm or refuse it."""
+
+    @contextmanager
+    def _refusing(self) -> Iterator[None]:
+        """Tell the client of an error of its command."""
         try:
-            command = msgspec.json.decode(text, type=Command)
-            self._run(command)
+            yield
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, PynoriError) as error:
             self.send(encode_json({"Type": "Error", "Exception": f"the command was refused: {error}"}))
-        else:
-            self.send(encode_json({"CommandId": command.command_id, "Type": "Confirm"}))
 
-    def _run(self, command: Command) -> None:
-        verb, _, subject = command.command.lower().partition("-")
-        if verb not in ("watch", "unwatch"):
-            raise InvalidArgument(f"a command must begin with 'watch-' or 'unwatch-', got '{command.command[:40]}'")
-        run = self._feed.watch if verb == "watch" else self._feed.unwatch
-        name = None if command.param is None else str(command.param)
-        run(self, subject, NAME_SEPARATOR.join(command.params) if command.params else name)
+    def _confirm(self, command: Command) -> None:
+        self.send(encode_json({"CommandId": command.command_id, "Type": "Confirm"}))
 
     # ---- messages
 
     def may_follow(self, operation: Operation) -> bool:
-        return self._caller.may_follow(self._database_name, operation.owner)
+        return self.may_follow_owner(operation.owner)
+
+    def may_follow_owner(self, owner: str) -> bool:
+        return self._caller.may_follow(self._database_name, owner)
 
     def send(self, message: bytes) -> None:
         """Send a JSON object with the next message, unless it repeats the one before it."""
@@ -168,3 +193,25 @@ class ChangesConnection(asyncio.Protocol):
         if self._timer is not None:
             self._timer.cancel()
         self._timer = timer
+
+
+class ChangesConnection(ChangesSocket):
+    """A client of an unsharded database, or of one shard."""
+
+    def __init__(self, feed: ChangeFeed, database_name: str, url: str, caller: Caller = ANYBODY) -> None:
+        super().__init__(database_name, url, caller)
+        self._feed = feed
+
+    def _joined(self) -> None:
+        self._feed.join(self)
+
+    def _left(self) -> None:
+        self._feed.leave(self)
+
+    def _answer(self, text: bytes) -> None:
+        with self._refusing():
+            command = msgspec.json.decode(text, type=Command)
+            is_watched, subject, name = parse_command(command)
+            run = self._feed.watch if is_watched else self._feed.unwatch
+            run(self, subject, name)
+            self._confirm(command)

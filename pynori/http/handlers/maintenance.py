@@ -15,6 +15,7 @@ from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.databases import named_record, record_of
+from pynori.http.handlers.tasks import mentors_of
 from pynori.replication.relay import relay
 from pynori.runtime.journal_folders import journal_folder, move_journals
 from pynori.server.databases import relocation
@@ -152,7 +153,7 @@ async def move_task(request: Request) -> Response:
     """Make `node` the mentor of the task or subscription `taskName`. `type` decides between tasks of the same name."""
     state, name, node = request.server.state, request.required("taskname"), request.named_node("node")
     record, wanted = record_of(request), request.text("type")
-    if node not in (members := record["Topology"]["Members"]):
+    if node not in (members := mentors_of(request, record)):
         names = ", ".join(map(state.naming.names.name_of, members))
         given = request.required("node")[:40]
         raise InvalidArgument(f"the node must be a member of the database ({names}), got '{given}'")

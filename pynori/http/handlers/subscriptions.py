@@ -67,7 +67,11 @@ def state(request: Request) -> Response:
 
 def connection_details(request: Request) -> Response:
     """Return the workers that a subscription has on this node."""
-    workers = _status(request)["Connections"]
+    return details_of(_status(request))
+
+
+def details_of(status: dict[str, Any]) -> Response:
+    workers = status["Connections"]
     mode = "None" if not workers else "Concurrent" if workers[0]["Strategy"] == "Concurrent" else "Single"
     return json_response({"Results": workers, "SubscriptionMode": mode})
 

@@ -130,7 +130,7 @@ async def define(
 
     def change(record: Record) -> None:
         nonlocal task_id
-        check_names(record, kind, task)
+        check_names(record, kind, task, mentors_of(request, record))
         prepare(record)
         string = record["RavenConnectionStrings"].get(task.get("ConnectionStringName"))
         if "Raven" in kind.string_types and not string.get("Database"):
@@ -142,14 +142,20 @@ async def define(
     return changed(request, index, task_id)
 
 
-def check_names(record: Record, kind: TaskType, task: dict[str, Any]) -> None:
+def mentors_of(request: Request, record: Record) -> list[str]:
+    """Return the nodes that can be the mentor of a task. In a sharded database, shards elsewhere ignore it."""
+    shard_map = request.server.state.sharded.maps.get(record["DatabaseName"].lower())
+    return list(record["Topology"]["Members"]) if shard_map is None else shard_map.nodes()
+
+
+def check_names(record: Record, kind: TaskType, task: dict[str, Any], mentors: list[str]) -> None:
     """Raises: InvalidArgument when a task names a connection string or a node that the database does not have."""
     string = task.get("ConnectionStringName")
     known = [name for string_type in kind.string_types for name in record[CONNECTION_STRINGS[string_type]]]
     if kind.string_types and string not in known:
         raise InvalidArgument(f"there is no connection string '{string}' for a task of type '{kind.name}'")
     mentor = task.get("MentorNode")
-    if mentor and mentor not in record["Topology"]["Members"]:
+    if mentor and mentor not in mentors:
         raise InvalidArgument(f"'MentorNode' must be a member of database '{record['DatabaseName']}', got '{mentor}'")
 
 

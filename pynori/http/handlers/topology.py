@@ -186,7 +186,8 @@ def tcp_of_task(request: Request) -> Response:
     if request.flag("verify-database"):
         name = request.named_database("database")
         request.require(Permission.READ, database_name=name)
-        request.server.databases.find(name)
+        if request.server.state.sharded.get(name) is None:
+            request.server.databases.find(name)
     return json_response(tcp_address(request))
 
 

@@ -11,8 +11,8 @@ from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Response, Upgrade, field
 from pynori.runtime.net.channel import UPGRADE
 from pynori.server.server import Server
-from pynori.subscriptions.connection import WorkerConnection
-from pynori.subscriptions.part import Subscriptions
+from pynori.server.sharding.subscription_workers import ShardedSubscriptions
+from pynori.subscriptions.connection import Served, WorkerConnection
 
 
 def connect(request: Request) -> Upgrade | Response:
@@ -25,12 +25,15 @@ def connect(request: Request) -> Upgrade | Response:
     return Upgrade(UPGRADE, _UpgradedWorker(request.server, request.database_name, workers))
 
 
-async def find_subscriptions(server: Server, database: str) -> Subscriptions:
+async def find_subscriptions(server: Server, database: str) -> Served:
     """Return the subscriptions of the database that a worker names, which is loaded if necessary."""
     name = one_spelling(database)
     databases = server.databases
     if databases.look_up(name.lower())[0] is None:
         await databases.catch_up(name)
+    if (shard_map := server.state.sharded.get(name)) is not None:
+        return ShardedSubscriptions(server.sharding.shards(shard_map.name), server.state, server.clock)
+    if databases.look_up(name.lower())[0] is None:
         await databases.loading.load(name)
     return databases.find(name).subscriptions
 

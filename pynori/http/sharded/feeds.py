@@ -2,29 +2,47 @@
 
 from __future__ import annotations
 
-from pynori.http.sharded.rules import Rules, refused
+from pynori.http.core.response import Response
+from pynori.http.handlers import topology
+from pynori.http.sharded import changes, subscriptions, watches
+from pynori.http.sharded.orchestrator import Orchestrator
+from pynori.http.sharded.rules import DEFINITION, HERE, Rules, own
 from pynori.server.server import Server
-
-_NOT_YET = refused("does not support this request")
+from pynori.server.sharding import change_sessions, subscription_sessions
+from pynori.server.sharding.calls import Needs
+from pynori.server.tasks.subscriptions import START, start_in
 
 
 def register(server: Server) -> None:
     """Add the calls that these routes make on the shards."""
+    calls = server.sharding.calls
+    calls.register(START, lambda opened, start: start_in(opened.database, start))
+    calls.register(subscription_sessions.SUBSCRIBE, subscription_sessions.subscribe, takes_input=True)
+    calls.register(subscriptions.STATUSES, subscriptions.serve_statuses)
+    calls.register(change_sessions.POSITION, change_sessions.present_position)
+    calls.register(change_sessions.WATCH, change_sessions.watch, takes_input=True)
+    calls.register(
+        change_sessions.WATCH_OPERATIONS, change_sessions.OperationWatches(server.sharding).begin, Needs.OPEN
+    )
+
+
+def _tcp_address(orchestrator: Orchestrator) -> Response:
+    return topology.tcp(orchestrator.request)
 
 
 RULES: Rules = {
-    "GET /changes": _NOT_YET,
-    "GET /changes/page": _NOT_YET,
-    "GET /info/tcp": _NOT_YET,
-    "DELETE /subscription-tasks": _NOT_YET,
-    "POST /subscription-tasks/state": _NOT_YET,
-    "DELETE /subscriptions": _NOT_YET,
-    "GET /subscriptions": _NOT_YET,
-    "PUT /subscriptions": _NOT_YET,
-    "GET /subscriptions/connection-details": _NOT_YET,
-    "POST /subscriptions/drop": _NOT_YET,
-    "GET /subscriptions/state": _NOT_YET,
-    "POST /subscriptions/try": _NOT_YET,
-    "POST /subscriptions/update": _NOT_YET,
-    "GET /subscriptions/worker": _NOT_YET,
+    "GET /changes": own(changes.connect, "each shard"),
+    "GET /changes/page": own(watches.page, "each shard"),
+    "GET /info/tcp": own(_tcp_address, "orchestrator"),
+    "DELETE /subscription-tasks": DEFINITION,
+    "POST /subscription-tasks/state": DEFINITION,
+    "DELETE /subscriptions": DEFINITION,
+    "GET /subscriptions": own(subscriptions.list_all, "each shard"),
+    "PUT /subscriptions": DEFINITION,
+    "GET /subscriptions/connection-details": own(subscriptions.connection_details, "each shard"),
+    "POST /subscriptions/drop": DEFINITION,
+    "GET /subscriptions/state": own(subscriptions.state, "each shard"),
+    "POST /subscriptions/try": own(subscriptions.preview, "each shard"),
+    "POST /subscriptions/update": DEFINITION,
+    "GET /subscriptions/worker": HERE,
 }

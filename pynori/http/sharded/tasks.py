@@ -1,41 +1,113 @@
-"""The routes of a sharded database that are about ongoing tasks."""
+"""The routes of a sharded database that are about ongoing tasks. Each shard runs each task for its own documents."""
 
 from __future__ import annotations
 
-from pynori.http.sharded.rules import Rules, refused
+from collections.abc import Sequence
+from typing import Any, Final
+
+import msgspec
+
+from pynori.cluster.model import database_topology
+from pynori.cluster.model.sharding import Shard
+from pynori.errors import InvalidArgument
+from pynori.http.core.response import Answer, Reply, Response, json_response, settle
+from pynori.http.sharded import task_statuses
+from pynori.http.sharded.forwarding import shard_request
+from pynori.http.sharded.orchestrator import Orchestrator
+from pynori.http.sharded.rules import ANY_SHARD, DEFINITION, Rules, change_definition, own, refused, until_followed
 from pynori.server.server import Server
 
-_NOT_YET = refused("does not support this request")
+_NO_CDC: Final = refused("cannot have a CDC sink, which keeps its position in step with the documents of one group")
+_NO_VERIFICATION: Final = refused(
+    "cannot verify an ETL task, because no shard can tell whether a row of the target belongs to another one"
+)
 
 
 def register(server: Server) -> None:
     """Add the calls that these routes make on the shards."""
+    server.sharding.calls.register(task_statuses.CONNECTIONS, task_statuses.serve_connections)
+    server.sharding.calls.register(task_statuses.STATISTICS, task_statuses.serve_statistics)
 
+
+def _test_script(orchestrator: Orchestrator) -> Reply:
+    id = orchestrator.request.json_object().get("DocumentId")
+    return orchestrator.forward(orchestrator.map.shard_of(id) if isinstance(id, str) else orchestrator.any_shard())
+
+
+async def _retry(orchestrator: Orchestrator) -> Answer:
+    """Only the shard of a document knows whether it has failed."""
+    id = orchestrator.request.text("documentid")
+    if not id:
+        return await change_definition(orchestrator)
+    answer = await settle(orchestrator.forward(orchestrator.map.shard_of(id)))
+    await until_followed(orchestrator)
+    return answer
+
+
+async def _from_record(orchestrator: Orchestrator, shard: Shard) -> Any:
+    """Run a handler that needs only the cluster's state under the name of a shard, and return its JSON."""
+    inner = shard_request(orchestrator.request)
+    inner.database_name = shard.name
+    response = await settle(inner.route.handler(inner))
+    assert isinstance(response, Response)
+    return msgspec.json.decode(response.body)
+
+
+async def _failures(orchestrator: Orchestrator) -> Response:
+    bodies = [await _from_record(orchestrator, shard) for shard in orchestrator.map.all_shards()]
+    return json_response({"Results": [failure for body in bodies for failure in body["Results"]]})
+
+
+async def _pause_replication(orchestrator: Orchestrator) -> Response:
+    """Pause or resume the replication of all shards, or of those that have an instance on `node`."""
+    node = orchestrator.request.tag_of(orchestrator.request.text("node"))
+    shards = [shard for shard in orchestrator.map.shards if not node or node in _nodes_to_pause(shard)]
+    if not shards:
+        raise InvalidArgument(f"node '{node[:40]}' has no instance of the database")
+    bodies = [await _from_record(orchestrator, shard) for shard in shards]
+    paused = {tag for shard in orchestrator.shards.map.shards for tag in database_topology.paused(shard.topology)}
+    return json_response({"RaftCommandIndex": bodies[-1]["RaftCommandIndex"], "Paused": sorted(paused)})
+
+
+def _nodes_to_pause(shard: Shard) -> Sequence[str]:
+    return [*database_topology.instances(shard.topology), *database_topology.paused(shard.topology)]
+
+
+async def _replication_links(orchestrator: Orchestrator) -> Response:
+    """Return the links of each shard's preferred instance."""
+    links: dict[str, list[Any]] = {"IncomingConnections": [], "OutgoingConnections": []}
+    for shard, response in zip(orchestrator.map.shards, await orchestrator.from_each(), strict=True):
+        for direction, own_links in msgspec.json.decode(response.body).items():
+            links[direction] += [link | {"ShardNumber": shard.number} for link in own_links]
+    return json_response(links)
+
+
+_TEST: Final = own(_test_script, "by id")
 
 RULES: Rules = {
-    "PUT /admin/cdc-sink": _NOT_YET,
-    "POST /admin/cdc-sink/dry-run": _NOT_YET,
-    "POST /admin/cdc-sink/schema": _NOT_YET,
-    "POST /admin/cdc-sink/test": _NOT_YET,
-    "PUT /admin/etl": _NOT_YET,
-    "RESET /admin/etl": _NOT_YET,
-    "POST /admin/etl/olap/test": _NOT_YET,
-    "POST /admin/etl/queue/test": _NOT_YET,
-    "POST /admin/etl/raven/test": _NOT_YET,
-    "POST /admin/etl/retry": _NOT_YET,
-    "POST /admin/etl/sql/test": _NOT_YET,
-    "DELETE /admin/etl/verification": _NOT_YET,
-    "GET /admin/etl/verification": _NOT_YET,
-    "POST /admin/etl/verification": _NOT_YET,
-    "POST /admin/etl/verify": _NOT_YET,
-    "POST /admin/replication/pause": _NOT_YET,
-    "DELETE /admin/tasks": _NOT_YET,
-    "POST /admin/tasks/external-replication": _NOT_YET,
-    "POST /admin/tasks/move": _NOT_YET,
-    "POST /admin/tasks/state": _NOT_YET,
-    "GET /etl/failures": _NOT_YET,
-    "GET /etl/stats": _NOT_YET,
-    "GET /replication/active-connections": _NOT_YET,
-    "GET /task": _NOT_YET,
-    "GET /tasks": _NOT_YET,
+    "PUT /admin/cdc-sink": _NO_CDC,
+    "POST /admin/cdc-sink/dry-run": _NO_CDC,
+    "POST /admin/cdc-sink/schema": ANY_SHARD,
+    "POST /admin/cdc-sink/test": _NO_CDC,
+    "PUT /admin/etl": DEFINITION,
+    "RESET /admin/etl": DEFINITION,
+    "POST /admin/etl/olap/test": _TEST,
+    "POST /admin/etl/queue/test": _TEST,
+    "POST /admin/etl/raven/test": _TEST,
+    "POST /admin/etl/retry": own(_retry, "definition"),
+    "POST /admin/etl/sql/test": _TEST,
+    "DELETE /admin/etl/verification": _NO_VERIFICATION,
+    "GET /admin/etl/verification": _NO_VERIFICATION,
+    "POST /admin/etl/verification": _NO_VERIFICATION,
+    "POST /admin/etl/verify": _NO_VERIFICATION,
+    "POST /admin/replication/pause": own(_pause_replication, "each shard"),
+    "DELETE /admin/tasks": DEFINITION,
+    "POST /admin/tasks/external-replication": DEFINITION,
+    "POST /admin/tasks/move": DEFINITION,
+    "POST /admin/tasks/state": DEFINITION,
+    "GET /etl/failures": own(_failures, "each shard"),
+    "GET /etl/stats": own(task_statuses.statistics, "each shard"),
+    "GET /replication/active-connections": own(_replication_links, "each shard"),
+    "GET /task": own(task_statuses.get, "each shard"),
+    "GET /tasks": own(task_statuses.list_all, "each shard"),
 }

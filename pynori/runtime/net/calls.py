@@ -137,6 +137,8 @@ class Peer:
         try:
             if name == NEXT_RESULT:
                 result = self._streams[arguments[0]].next()
+            elif name == NEXT_INPUT and arguments[0] not in self._inputs:
+                raise errors.OperationCanceled("the caller has abandoned its call")
             elif name == NEXT_INPUT:
                 result = _next_of(self._inputs[arguments[0]])
             else:

@@ -25,6 +25,7 @@ from pynori.documents.database import DatabaseOptions
 from pynori.errors import (
     AlreadyExists,
     InvalidArgument,
+    NotSupportedInSharding,
     OperationFailed,
     PynoriError,
     RaftConcurrency,
@@ -98,6 +99,8 @@ class Databases(OpenDatabases):
         name = hello.get("database")
         if not isinstance(name, str):
             raise InvalidArgument("the sender must name the receiver's database in 'database'")
+        if self._state.sharded.get(name) is not None and not self._state.records.has(name):
+            raise NotSupportedInSharding(f"database '{name}' is sharded, so the sender needs version 0.3.0 or later")
         find = self.find_for_siblings if hello.get("asks") else self.find
         return self.files.copies.tell_position(hello) or find(name).replication.accept(hello)
 

@@ -15,12 +15,14 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.commands import backups, task_statuses
 from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.backups import definition, status
 from pynori.server.tasks.etl import kinds as etl
+from pynori.server.tasks.in_shards import check_sharded_task
 from pynori.server.tasks.responsible import all_tasks
 
 # By the type that a connection string states, the field of the record that holds those of the type.
@@ -148,7 +150,7 @@ def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def check_versions(state: ClusterState, record: Record) -> None:
-    """Raise OperationFailed if a node's version would run a task of this record wrongly, or not at all."""
+    """Raise OperationFailed if a node's version, or a shard, would run a task of this record wrongly or not at all."""
     for task in record[external_replication.LIST_NAME]:
         if task.get("PinToMentorNode") or external_replication.delay_ms(task):
             state.require_upgraded("a delayed or pinned task")
@@ -156,6 +158,9 @@ def check_versions(state: ClusterState, record: Record) -> None:
         state.require_upgraded(status.FEATURE)
     if any(not task.get("Disabled") for _, task in etl.etl_tasks(record)):
         state.require_upgraded("ETL tasks", etl.LEVEL)
+    for kind, task in etl.etl_tasks(record) if is_shard(record) else ():
+        if not task.get("Disabled"):
+            check_sharded_task(kind.list_name, task)
 
 
 def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: int) -> int:

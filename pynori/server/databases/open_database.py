@@ -26,7 +26,7 @@ from pynori.queries.running import RunningQueries
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem, Severity
-from pynori.server.base.operations import Operations
+from pynori.server.base.operations import Operation, Operations
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.changes.feed import ChangeFeed
 from pynori.server.parts.cluster_transactions import ClusterTransactions
@@ -96,11 +96,12 @@ class OpenDatabase:
         parts.add(ReplicationStandby(database, record, state, self.replication))
         self.changes = parts.add(ChangeFeed(database, self.indexes, state))
         has_history = database.last_etag > 0 or not state.files.is_unmade(self.name)
-        self.operations = parts.add(Operations(clock, self.changes.operation_changed, has_history))
+        self.operations = parts.add(Operations(clock, self._operation_changed, has_history))
         if shard_host is not None and self.database.options.buckets is not None:
             self.operations.start_at_random(shard_host.rand)
         self.backups = parts.add(DatabaseBackups(database, state))
-        self.subscriptions = parts.add(Subscriptions(database, self.tasks, ClusterSubscriptions(state, self.name)))
+        store = ClusterSubscriptions(state, self.name, shard_host.network if shard_host else None)
+        self.subscriptions = parts.add(Subscriptions(database, self.tasks, store))
         site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.accepted_etags)
         self.etl = parts.add(DatabaseEtl(site, self.tasks))
 
@@ -149,6 +150,10 @@ class OpenDatabase:
             self.database.tombstones.hold(UNFOLLOWED, 0)  # nobody knows who has yet to hear of deletions
         else:
             self.database.tombstones.release(UNFOLLOWED)
+
+    def _operation_changed(self, operation: Operation) -> None:
+        self.changes.operation_changed(operation)
+        self.shard.operation_changed(operation)
 
     def follow_other_groups(self) -> None:
         """Apply a change of another shard's record to the parts that depend on it."""

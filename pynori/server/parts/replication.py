@@ -146,6 +146,8 @@ class DatabaseReplication(Replication, Part):
             raise Unavailable(REPLACED)
         elif "successor" in hello:
             self._check_group({**hello, "group": hello["successor"]})
+        elif "shard" in hello:
+            self._check_group({**hello, "group": hello["shard"]})
         if hello.get("asks"):
             return tell_position(self._database, hello)
         if hello.get("kind") == INTERNAL:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final
 
 from pynori_core.base import xxh3_64_of
@@ -21,6 +21,7 @@ from pynori.parts.part import Part
 from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.base.operations import Operation
 
 LOOK_S: Final = 0.25  # between two looks at the batches that a failure has interrupted
 # Positions with a hash of the buckets and of the group for which the files were made.
@@ -35,6 +36,8 @@ class ShardHost:
 
     network: Network
     rand: Rand
+    # Each hears of the operations of all databases, with the name of their group.
+    operation_watchers: set[Callable[[str, Operation], None]] = field(default_factory=set)
 
 
 class DatabaseShard(Part):
@@ -43,10 +46,12 @@ class DatabaseShard(Part):
     def __init__(self, database: Database, record: Record, state: ClusterState, host: ShardHost | None) -> None:
         self.instance: ShardInstance | None = None
         self.request_count = 0  # of the requests for the whole database that are running here
+        self.filled_etag = 0  # up to which its items are copies from a resharding's sources, as far as it knows
         self.on_look: Callable[[], None] = lambda: None
         self._database = database
         self._state = state
         self._host = host
+        self._was_resharded = False  # tombstones are held under RESHARDING
         self._tasks = Tasks()
         self._looking: asyncio.Task[None] | None = None
         self.follow(record)
@@ -106,7 +111,10 @@ class DatabaseShard(Part):
         others = () if shard_map is None else (group for group in shard_map.groups if not group.is_current)
         if any(sharding.intersection(group.buckets, shard.buckets) for group in others):
             self._database.tombstones.hold(RESHARDING, 0)
-        else:
+            self._was_resharded = True
+        elif self._was_resharded:
+            self._was_resharded = False
+            self._database.tombstones.hold_a_while(0)  # for the watches whose positions are those of a source
             self._database.tombstones.release(RESHARDING)
 
     async def _look(self, instance: ShardInstance) -> None:
@@ -119,6 +127,12 @@ class DatabaseShard(Part):
     def is_settled(self) -> bool:
         """Whether no batch over several shards needs this instance any more."""
         return self.instance is None or self.instance.is_settled
+
+    def operation_changed(self, operation: Operation) -> None:
+        """Tell the clients that watch the sharded database through any node."""
+        if self._host is not None and self.instance is not None:
+            for watcher in self._host.operation_watchers:
+                watcher(self._database.name, operation)
 
     def problems(self) -> list[Problem]:
         return [] if self.instance is None else self.instance.intents.problems()

@@ -6,11 +6,13 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.errors import NotSupportedInSharding
+from pynori.server.tasks.in_shards import task_refusals
 
 
 def check_shardable(record: Mapping[str, Any]) -> None:
     """Raise NotSupportedInSharding, which lists all definitions of a record that a sharded database cannot have."""
     reasons = [reason for definition in record["Indexes"].values() for reason in index_refusals(definition)]
+    reasons += task_refusals(record)
     if reasons:
         raise NotSupportedInSharding(f"database '{record['DatabaseName']}' cannot be sharded: {'; '.join(reasons)}")
 

@@ -49,6 +49,7 @@ async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:
     database, instance = opened.database, opened.shard.instance
     if instance is None or instance.shard.state is not State.FILLING:
         raise OperationFailed(f"'{opened.name}' is not being filled")
+    opened.shard.filled_etag = database.last_etag
     if vector:
         batch = database.batch()
         with_our_errors(add_frame)(batch, EMPTY_FRAME, vector)

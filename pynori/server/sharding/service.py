@@ -53,7 +53,7 @@ class ShardingService(Service):
         self._driven: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding
         self._retired_at: dict[str, float] = {}  # by the id of the group
         self._past_operations: deque[tuple[str, Operations]] = deque(maxlen=PAST_OPERATIONS_MAX)
-        databases.shard_host = ShardHost(self.network, rand)
+        self.host = databases.shard_host = ShardHost(self.network, rand)
         state.listen(self._state_changed)
 
     def shards(self, database: str) -> Shards:

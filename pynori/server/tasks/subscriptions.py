@@ -2,24 +2,37 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Any
 
-from pynori.cluster.commands.subscriptions import TABLE, key_of
+from pynori.cluster.commands.subscriptions import STARTS, TABLE, key_of
 from pynori.cluster.model.database_topology import is_retired, task_runner
 from pynori.cluster.model.records import instances
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
-from pynori.errors import InvalidArgument, NodesNotReachable
-from pynori.subscriptions.definitions import Entry, Store
+from pynori.documents.database import Database
+from pynori.errors import InvalidArgument, NodesNotReachable, NotSupportedInSharding
+from pynori.orchestrator.shards import Network, Shards
+from pynori.server.tasks.responsible import runs_tasks
+from pynori.subscriptions.definitions import BEGINNING, NOW, Entry, Store, settings_in
 
 LEVEL = 3
+START = "subscription start"  # a call to a shard, which `start_in` serves
+
+
+def start_in(database: Database, start: str) -> Mapping[str, Any]:
+    """Return the position of a subscription that begins as a `ChangeVector` says, in the fields of an entry."""
+    return settings_in({"ChangeVector": start}, database)
 
 
 class ClusterSubscriptions(Store):
     """Those of one database, which need not be open."""
 
-    def __init__(self, state: ClusterState, database: str) -> None:
+    def __init__(self, state: ClusterState, database: str, network: Network | None = None) -> None:
+        """database: the name of a group. network: is needed to set a position in a sharded database."""
         self._state = state
         self._database = database
+        self._network = network
         self._group = state.records.group_id(database)
 
     def all(self) -> list[Entry]:
@@ -42,6 +55,8 @@ class ClusterSubscriptions(Store):
     def responsible(self, entry: Entry) -> str:
         """Its mentor, else the instance of its slot. Only the subscriptions of a member that fails move."""
         record = self._state.records.shared(self._database)
+        if not runs_tasks(record):
+            return ""
         members, everyone = sorted(record["Topology"]["Members"]), sorted(instances(record))
         topology, mentor = record["Topology"], str(entry["MentorNode"])
         if entry["PinToMentorNode"] and mentor in everyone and not is_retired(topology, mentor):
@@ -56,8 +71,23 @@ class ClusterSubscriptions(Store):
         return task_runner(topology, home if home in members else members[turn % len(members)], turn)
 
     def check_mentor(self, tag: str) -> None:
-        if tag not in instances(self._state.records.shared(self._database)):
-            raise InvalidArgument(f"'MentorNode' must be a node of database '{self._database}', got '{tag[:40]}'")
+        shard_map = self._state.sharded.maps.get(self._database.lower())
+        if tag not in (shard_map.nodes() if shard_map else instances(self._state.records.shared(self._database))):
+            name = plain_name(self._database)
+            raise InvalidArgument(f"'MentorNode' must be a node of database '{name}', got '{tag[:40]}'")
+
+    async def starts_of_shards(self, start: str) -> dict[str, Any]:
+        if self._network is None or self._database.lower() not in self._state.sharded.maps:
+            return {}
+        if start not in (BEGINNING, NOW):
+            raise NotSupportedInSharding(
+                f"a subscription of a sharded database starts at {BEGINNING} or {NOW}, because a change vector is a "
+                "position in only one shard"
+            )
+        shards = Shards(self._network, plain_name(self._database))
+        groups = shards.map.all_shards()
+        positions = await shards.call_each(groups, START, start)
+        return {STARTS: {group.group_id: position for group, position in zip(groups, positions, strict=True)}}
 
     def is_gone(self) -> bool:
         records = self._state.records

@@ -89,13 +89,22 @@ class DocumentChanges:
         self._running.cancel()
         self._follower.close()
 
+    @property
+    def etag(self) -> int:
+        """The etag up to which it has reported."""
+        return self._follower.etag
+
+    def read_after(self, etag: int) -> tuple[Changes, int]:
+        """Read the next changes after any etag, and return them with the etag reached. Raises: PynoriError."""
+        with closing(self._database.snapshot()) as snapshot:
+            return with_our_errors(self._read)(snapshot, etag)
+
     def reported_after(self, etag: int) -> Changes:
         """Read again what this has passed after an etag, at most the last CHANGES_ITEMS_STEP. Raises: PynoriError."""
         passed_etag = self._follower.etag
         if etag >= passed_etag:
             return []
-        with closing(self._database.snapshot()) as snapshot:
-            changes, _ = with_our_errors(self._read)(snapshot, max(etag, passed_etag - limits.CHANGES_ITEMS_STEP))
+        changes, _ = self.read_after(max(etag, passed_etag - limits.CHANGES_ITEMS_STEP))
         return [change for change in changes if change.etag <= passed_etag]
 
     async def _run(self, report: Callable[[Changes], None], fail: Callable[[str], None]) -> None:

@@ -12,13 +12,14 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Set
+from collections.abc import Callable, Set
 from typing import Any, NamedTuple, Protocol
 
 import msgspec
 
 from pynori import limits
 from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import State, state_of
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, StreamItem
 from pynori.documents.stream.readers import Departure
@@ -41,6 +42,7 @@ NAMED_SUBJECTS = ("doc", "prefix", "collection", "index", "operation", *NAMED_OF
 PLAIN_SUBJECTS = ("docs", "indexes", "operations", "topology-change", "aggressive-caching", *PLAIN_OF_KINDS)
 DOCUMENT_CHANGES = {"DOCUMENT": "Put", "TOMBSTONE": "Delete", "CONFLICT": "Conflict"}  # by the kind of an item
 CACHE_CHANGE = b'{"Type":"AggressiveCacheChange"}'
+REPLACED = "the database has been replaced by new shards"
 FIRST_WATCH_SECONDS_MAX = 1.0  # after the connection; a later one begins when it arrives
 
 
@@ -81,6 +83,7 @@ class ChangeFeed(Part):
         self._index_changes: IndexChanges | None = None
         self._topology_etag = -1
         self._closed = False
+        self.is_replaced = False  # a resharding has retired this group
 
     # ---- watchers
 
@@ -89,11 +92,15 @@ class ChangeFeed(Part):
         if len(self._topics) >= limits.CHANGES_CONNECTIONS_MAX:
             raise Overloaded(f"CHANGES_CONNECTIONS_MAX: {limits.CHANGES_CONNECTIONS_MAX} clients watch this database")
 
-    def join(self, watcher: Watcher) -> None:
+    def join(self, watcher: Watcher, is_client: bool = True) -> None:
+        """is_client: False for the session of another node, which says itself where its watches begin."""
         if self._closed:
             watcher.end("the database is closed")
-        else:
-            self._topics[watcher] = set()
+            return
+        self._topics[watcher] = set()
+        if self.is_replaced:
+            watcher.end(REPLACED)
+        if is_client:
             self._arrivals[watcher] = Arrival(asyncio.get_running_loop().time(), self._database.last_etag)
 
     def leave(self, watcher: Watcher) -> None:
@@ -104,7 +111,7 @@ class ChangeFeed(Part):
 
     def watch(self, watcher: Watcher, subject: str, name: str | None) -> None:
         """Raises: InvalidArgument, LimitExceeded, DatabaseClosed."""
-        subject, name = topic = _topic(subject, name)
+        subject, name = topic = topic_of(subject, name)
         topics = self._topics[watcher]
         if topic in topics:
             return
@@ -125,9 +132,24 @@ class ChangeFeed(Part):
         if asyncio.get_running_loop().time() - arrival.seconds <= FIRST_WATCH_SECONDS_MAX:
             self._report(self._document_changes.reported_after(arrival.etag), {watcher})
 
+    @property
+    def reported_etag(self) -> int:
+        """The etag up to which the watchers have got the changes of documents."""
+        return self._database.last_etag if self._document_changes is None else self._document_changes.etag
+
+    def report_again(
+        self, watcher: Watcher, etag: int, last_etag: int, is_wanted: Callable[[StreamItem | Departure], bool]
+    ) -> int:
+        """Send a watcher the next earlier changes after an etag, up to `last_etag`, and return the etag reached."""
+        if self._document_changes is None:
+            return last_etag
+        changes, reached = self._document_changes.read_after(etag)
+        self._report([change for change in changes if change.etag <= last_etag and is_wanted(change)], {watcher})
+        return reached
+
     def unwatch(self, watcher: Watcher, subject: str, name: str | None) -> None:
         """Raises: InvalidArgument."""
-        topic = _topic(subject, name)
+        topic = topic_of(subject, name)
         if topic in self._topics[watcher]:
             self._topics[watcher].remove(topic)
             self._remove(watcher, topic)
@@ -220,19 +242,33 @@ class ChangeFeed(Part):
         """Report the progress or the end of an operation."""
         watching = self._watching(("operations", ""), ("operation", str(operation.id)))
         if watchers := {watcher for watcher in watching if watcher.may_follow(operation)}:
-            _publish(watchers, "OperationStatusChange", {"OperationId": operation.id, "State": operation.state()})
+            message = operation_message(operation.id, operation.state())
+            for watcher in watchers:
+                watcher.send(message)
 
     def follow(self, record: Record) -> None:
         """Report a new topology. Clients then read it from this node."""
+        if state_of(record) is State.RETIRED and not self.is_replaced:
+            self.is_replaced = True
+            self._end_all(REPLACED)
         name = record["DatabaseName"]
         etag = self._state.shapes.database_topology_etag(name)
         if etag != self._topology_etag:
             self._topology_etag = etag
             for watcher in self._watching(("topology-change", "")):
-                _publish({watcher}, "TopologyChange", {"Url": watcher.url, "Database": name})
+                watcher.send(topology_message(watcher.url, name))
 
 
-def _topic(subject: str, name: str | None) -> Topic:
+def operation_message(id: int, state: dict[str, Any]) -> bytes:
+    return _message("OperationStatusChange", {"OperationId": id, "State": state})
+
+
+def topology_message(url: str, database: str) -> bytes:
+    return _message("TopologyChange", {"Url": url, "Database": database})
+
+
+def topic_of(subject: str, name: str | None) -> Topic:
+    """Return the topic that a command names. Raises InvalidArgument."""
     if subject in PLAIN_SUBJECTS:
         return subject, ""
     if subject not in NAMED_SUBJECTS:
@@ -248,7 +284,11 @@ def _publish_document(watchers: Set[Watcher], kind: str, item: StreamItem | Depa
     _publish(watchers, "DocumentChange", change)
 
 
+def _message(kind: str, value: dict[str, Any]) -> bytes:
+    return msgspec.json.encode({"Type": kind, "Value": value})
+
+
 def _publish(watchers: Set[Watcher], kind: str, value: dict[str, Any]) -> None:
-    message = msgspec.json.encode({"Type": kind, "Value": value})
+    message = _message(kind, value)
     for watcher in watchers:
         watcher.send(message)

@@ -32,6 +32,7 @@ from pynori.runtime.clock import wire_time
 from pynori.runtime.problems import Problem, Severity
 from pynori.server.tasks.cdc_slots import alterations_of, registered_slots, slot_key, with_alterations
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, Site
+from pynori.server.tasks.in_shards import check_sharded_task
 from pynori.server.tasks.responsible import ClusterHost
 from pynori.sql.addresses import TITLES, SqlAddress, parse_address
 from pynori.sql.connections import require_driver
@@ -96,6 +97,8 @@ class CdcSink(Pipeline):
     async def run(self) -> None:
         """Run the capture. If too many documents fail, stay idle until the pipeline is replaced."""
         progress, self.is_working = self.stored(), False
+        if self.site.database.neighbours is not None:
+            check_sharded_task("CdcSinks", self.task)
         # The stored failures are dropped if a user has asked to discard them since they were saved.
         kept_failures = progress.failures if progress.discards == self.discards else []
         failures = {failure.document_id: _failed_row(failure) for failure in kept_failures}

@@ -31,7 +31,7 @@ def preview_script(
     setting = Setting(site.database, task, transform, connection_string, site.folders, state.tls, "test/", state.url)
     target = TARGETS[etl_type](setting)
     script = target.script()
-    with closing(site.database.snapshot()) as snapshot:
+    with closing(site.database.wide_snapshot()) as snapshot:
         change = _change_to_test(snapshot, target, options)
         entries, failed = script.run(snapshot, [change])
 

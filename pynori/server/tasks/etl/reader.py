@@ -120,6 +120,7 @@ class BatchReader:
         if not self._target.takes_deletions and not self._writer.progress.failures:
             changes = [change for change in changes if not isinstance(change, Departure)]
         self._advance(end_etag)
+        self._database.widen(snapshot)
         entries, failed = self._script.run(snapshot, changes)
         if changes:
             self._adjust_batch_items(len(changes))
@@ -146,7 +147,7 @@ class BatchReader:
         changes: list[Change] = []
         taken_count = 0
         size_bytes = 0
-        with closing(self._database.snapshot()) as snapshot:
+        with closing(self._database.wide_snapshot()) as snapshot:
             while taken_count < len(failures) and size_bytes < self._target.batch_size_bytes:
                 failure = failures[taken_count]
                 taken_count += 1

@@ -1,0 +1,61 @@
+"""External replication into a sharded database: one link to each shard, which carries only that shard's buckets.
+
+The links are ordinary ones, and reconnect by themselves. While one of them is not connected, the shards may have
+changed, so the target is asked for them again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+from typing import Final, Generic, TypeVar
+
+import msgspec
+
+Link = TypeVar("Link")
+BUCKET_COUNT: Final = 1 << 20
+
+
+class TargetShard(msgspec.Struct, rename="pascal", frozen=True):
+    """An entry of `Shards` in the topology of a sharded database."""
+
+    name: str
+    id: str  # of its group
+    buckets: tuple[tuple[int, int], ...]
+    url: str
+
+    def bitmap(self) -> bytes:
+        """Return its buckets as the engine takes them."""
+        bits = sum((1 << end) - (1 << start) for start, end in self.buckets)
+        return bits.to_bytes(BUCKET_COUNT // 8, "little")
+
+
+def covers_all_buckets(shards: Sequence[TargetShard]) -> bool:
+    """Return whether some shards have each bucket exactly once."""
+    reached = 0
+    for start, end in sorted(range for shard in shards for range in shard.buckets):
+        if start != reached or end <= start:
+            return False
+        reached = end
+    return reached == BUCKET_COUNT
+
+
+class FanOut(Generic[Link]):
+    """The links of one task to the shards of its target. Belongs to one event loop."""
+
+    def __init__(self, open_link: Callable[[TargetShard], Link], close_link: Callable[[Link], Awaitable[None]]) -> None:
+        self._open_link = open_link
+        self._close_link = close_link
+        self._links: dict[TargetShard, Link] = {}
+
+    @property
+    def links(self) -> list[Link]:
+        return list(self._links.values())
+
+    async def follow(self, shards: Sequence[TargetShard]) -> None:
+        """Have one link to each of these shards."""
+        ended = [self._links.pop(shard) for shard in list(self._links) if shard not in shards]
+        await asyncio.shield(asyncio.gather(*map(self._close_link, ended)))
+        for shard in shards:
+            if shard not in self._links:
+                self._links[shard] = self._open_link(shard)

@@ -1,0 +1,261 @@
+"""Serves a subscription worker from all shards of a database, on the node to which it has connected.
+
+The node is a worker of each shard's subscription (`subscription_sessions.py`), and passes their batches on in turn. It
+joins the shards in the order of their numbers, so the first one decides between competing workers. Between two batches
+it follows a resharding. When a shard's node fails, the client is told to connect again, as in an unsharded database.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from pynori.cluster.model.sharding import Shard, ShardMap
+from pynori.cluster.state import ClusterState
+from pynori.errors import (
+    DatabaseClosed,
+    DatabaseDisabled,
+    DatabaseDoesNotExist,
+    DatabaseNotRelevant,
+    PynoriError,
+    ShardMoved,
+    ShardUnavailable,
+    Unavailable,
+)
+from pynori.orchestrator.shards import Instance, Shards
+from pynori.runtime.clock import Clock
+from pynori.runtime.net.calls import close_items
+from pynori.server.sharding import subscription_sessions as sessions
+from pynori.server.sharding.commands import Commands
+from pynori.server.tasks.subscriptions import ClusterSubscriptions
+from pynori.subscriptions.batches import Batch
+from pynori.subscriptions.definitions import missing_subscription
+from pynori.subscriptions.feed import Worker
+from pynori.subscriptions.part import Restarted
+
+_MOVED = (ShardMoved, DatabaseDoesNotExist, DatabaseNotRelevant, DatabaseClosed)  # the map says what has happened
+
+
+class ShardedSubscriptions:
+    """The subscriptions of a sharded database, as the connection of a worker uses them."""
+
+    def __init__(self, shards: Shards, state: ClusterState, clock: Clock) -> None:
+        self.node_tag = state.node_tag
+        self.database_name = shards.database
+        self._shards = shards
+        self._state = state
+        self._clock = clock
+
+    def now(self) -> datetime:
+        return self._clock.now()
+
+    async def catch_up(self) -> None:
+        driver = self._state.driver
+        if not driver.is_alone and not driver.is_cut_off:
+            await driver.read_barrier()
+
+    def join(self, name: str) -> JoinedFeed:
+        return JoinedFeed(self._shards, self._state, name)
+
+    def leave(self, feed: JoinedFeed, worker: Worker) -> None:
+        feed.close()
+
+
+class _Link:
+    """The session with one shard."""
+
+    def __init__(self, shard: Shard) -> None:
+        self.shard = shard
+        self.commands = Commands()
+        self.task: asyncio.Task[None] | None = None
+        self.is_accepted = False
+        self.batch: Batch | None = None  # until its acknowledgement is confirmed
+        self.empty_at: int | None = None  # if it has no documents left: the feed's count of batches before it looked
+        self.looked_at = 0
+        self.failure: PynoriError | None = None
+
+    def close(self) -> None:
+        if self.task is not None:
+            self.task.cancel()
+
+
+class JoinedFeed:
+    """Gives one worker the batches of all shards. Its coroutines raise PynoriError."""
+
+    _worker: Worker
+
+    def __init__(self, shards: Shards, state: ClusterState, name: str) -> None:
+        self._shards = shards
+        self._state = state
+        self._name = name
+        self._links: dict[str, _Link] = {}  # by the id of the group
+        self._ready: deque[_Link] = deque()  # those whose batch waits, the oldest first
+        self._delivered: _Link | None = None  # the one whose batch the worker has
+        self._batch_count = 0  # that the worker has acknowledged
+        self._changed = asyncio.Event()
+
+    def close(self) -> None:
+        for link in self._links.values():
+            link.close()
+
+    async def admit(self, worker: Worker) -> None:
+        self._worker = worker
+        await self._follow_map(is_first=True)
+
+    async def next_batch(self, worker: Worker) -> Batch | None:
+        """Wait for the next batch of any shard. Return None if none has one, and the worker does not wait."""
+        while True:
+            await self._follow_map(is_first=False)
+            self._changed.clear()
+            if self._ready:
+                self._delivered = self._ready.popleft()
+                return self._delivered.batch
+            if all(link.empty_at == self._batch_count for link in self._links.values()):
+                return None
+            self._ask_empty_shards()
+            if not any(link.failure for link in self._links.values()):
+                await self._changed.wait()
+
+    def _ask_empty_shards(self) -> None:
+        """The worker may have written documents since a shard had none left."""
+        for link in self._links.values():
+            if link.empty_at not in (None, self._batch_count):
+                link.empty_at = None
+                self._command(link, sessions.LOOK_AGAIN)
+
+    async def acknowledge(self, worker: Worker) -> None:
+        """Return when the shard of the last batch has stored its position."""
+        link = self._delivered
+        assert link is not None
+        self._batch_count += 1
+        self._command(link, sessions.ACKNOWLEDGE)
+        batch = link.batch
+        try:
+            await self._wait_until(link, lambda: link.batch is not batch)
+        except _MOVED as error:
+            raise _unavailable(link.shard, error) from error
+
+    def _command(self, link: _Link, command: int) -> None:
+        link.looked_at = self._batch_count
+        link.commands.add(command)
+
+    async def _wait_until(self, link: _Link, is_done: Callable[[], bool]) -> None:
+        while not is_done():
+            if link.failure is not None:
+                raise link.failure
+            self._changed.clear()
+            await self._changed.wait()
+
+    # ---- following the map
+
+    async def _follow_map(self, is_first: bool) -> None:
+        """Leave the shards that have moved, and join those that are missing."""
+        try:
+            await self._shards.retrying(partial(self._join_shards, is_first))
+        except ShardUnavailable as error:
+            raise Unavailable(error.message) from error  # after which the client connects again
+
+    async def _join_shards(self, is_first: bool) -> None:
+        shards = self._map().all_shards()
+        group_ids = {shard.group_id for shard in shards}
+        for id, link in list(self._links.items()):
+            if id not in group_ids or link.failure is not None:
+                self._drop(link)
+        for shard in shards:
+            if shard.group_id not in self._links:
+                await self._join(shard, is_first)
+
+    def _map(self) -> ShardMap:
+        database = self._shards.database
+        shard_map = self._state.sharded.get(database)
+        if shard_map is None and self._state.records.has(database):
+            raise Unavailable(f"database '{database}' is not sharded any more")
+        if shard_map is None:
+            raise DatabaseDoesNotExist(database)
+        if shard_map.is_disabled:
+            raise DatabaseDisabled(f"The database '{database}' is disabled")
+        return shard_map
+
+    def _drop(self, link: _Link) -> None:
+        """Leave a shard. Its waiting batch is discarded, since a successor may have newer versions of the documents."""
+        link.close()
+        del self._links[link.shard.group_id]
+        with suppress(ValueError):
+            self._ready.remove(link)
+
+    async def _join(self, shard: Shard, is_first: bool) -> None:
+        store = ClusterSubscriptions(self._state, shard.name)
+        entry = store.get(self._name)
+        if entry is None:
+            raise missing_subscription("name", self._name)
+        node = store.responsible(entry)
+        if not node:
+            raise Unavailable(f"no node can serve {shard.title} now")
+        link = self._links[shard.group_id] = _Link(shard)
+        link.looked_at = self._batch_count
+        link.task = asyncio.create_task(self._listen(link, node, is_first), name=f"subscription of {shard.name}")
+        try:
+            await self._wait_until(link, lambda: link.is_accepted)
+        except _MOVED as error:
+            raise ShardMoved(_unavailable(shard, error).message) from error
+
+    # ---- the events of a session
+
+    async def _listen(self, link: _Link, node: str, is_first: bool) -> None:
+        worker = self._worker
+        options = sessions.WorkerOptions(
+            worker.id,
+            worker.strategy,
+            worker.batch_count_max,
+            worker.ends_when_empty,
+            worker.address,
+            worker.connected_at,
+        )
+        instance = Instance.of(link.shard, node)
+        arguments = (self._name, options, is_first)
+        try:
+            _, events = await self._shards.network.send(instance, sessions.SUBSCRIBE, arguments, link.commands)
+            try:
+                pieces: list[bytes] = []
+                async for kind, value in events:
+                    self._take(link, kind, value, pieces)
+            finally:
+                await close_items(events)
+        except _MOVED as error:
+            link.failure = error
+        except PynoriError as error:
+            is_outage = isinstance(error, Unavailable | ShardUnavailable)
+            link.failure = _unavailable(link.shard, error) if is_outage else error
+            worker.end(link.failure)
+        except Exception as error:
+            link.failure = PynoriError(f"serving the worker failed in {link.shard.title}: {error}")
+            worker.end(link.failure)
+        self._changed.set()
+
+    def _take(self, link: _Link, kind: int, value: Any, pieces: list[bytes]) -> None:
+        if kind == sessions.RESTARTED:
+            raise Restarted(value)
+        if kind == sessions.PROBE:
+            self._worker.probe()
+        elif kind == sessions.ACCEPTED:
+            link.is_accepted = True
+        elif kind == sessions.TEXT:
+            pieces.append(value)
+        elif kind == sessions.BATCH:
+            link.batch = Batch(b"".join(pieces), value)
+            pieces.clear()
+            self._ready.append(link)
+        elif kind == sessions.CONFIRMED:
+            link.batch = None
+        else:
+            link.empty_at = link.looked_at
+        self._changed.set()
+
+
+def _unavailable(shard: Shard, error: PynoriError) -> Unavailable:
+    return Unavailable(f"{shard.title} is unavailable ({error.message})")

@@ -1,0 +1,48 @@
+"""Refuses the ongoing tasks that cannot work in a sharded database."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from pynori.cluster.model.records import all_tasks
+from pynori.errors import NotSupportedInSharding
+from pynori.etl.definitions import Definition, Transform
+
+
+def task_refusals(record: Mapping[str, Any]) -> list[str]:
+    """Return why a sharded database cannot have the tasks of a record."""
+    tasks = [(name, task) for name in _REFUSALS for task in all_tasks({name: record.get(name)})]
+    return [reason for list_name, task in tasks for reason in _refusals(list_name, task)]
+
+
+def check_sharded_task(list_name: str, task: Definition) -> None:
+    """Raise NotSupportedInSharding if a shard cannot run a task of one of a record's lists."""
+    if reasons := _refusals(list_name, task):
+        raise NotSupportedInSharding(f"a sharded database cannot run this task: {reasons[0]}")
+
+
+def _refusals(list_name: str, task: Definition) -> list[str]:
+    return _REFUSALS[list_name](task) if list_name in _REFUSALS else []
+
+
+def _cdc_refusals(task: Definition) -> list[str]:
+    return [f"the CDC sink '{task['Name']}' keeps its position in step with one group's documents, and not with shards"]
+
+
+def _parquet_refusals(task: Definition) -> list[str]:
+    """All files of a table in format 2 have the same columns, on which independent shards cannot agree."""
+    if (task.get("FormatVersion") or 1) == 1:
+        return []
+    declared = {table["TableName"].lower() for table in task.get("OlapTables") or () if table.get("Columns")}
+    transforms = [Transform.of(script) for script in task.get("Transforms") or ()]
+    return [
+        f"the ETL task '{task['Name']}' must declare the 'Columns' of the table '{name}', so that all shards write "
+        "the same ones, or have 'FormatVersion' 1"
+        for transform in transforms
+        for name in transform.loaded()
+        if name.lower() not in declared
+    ]
+
+
+_REFUSALS = {"CdcSinks": _cdc_refusals, "OlapEtls": _parquet_refusals}
