@@ -12,10 +12,11 @@ from contextlib import suppress
 from typing import Final
 
 from pynori.cluster.model import database_topology
+from pynori.cluster.model.lineage import entries_of
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.errors import ShardMoved
-from pynori.orchestrator.resharding import NotReady, entries_of, report_of
+from pynori.orchestrator.resharding import NotReady, report_of
 from pynori.orchestrator.shards import Shards
 
 WAIT_S_MAX: Final = 5.0
