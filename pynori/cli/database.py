@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from pynori.cli import exit_codes, maintenance
+from pynori.cli import exit_codes, maintenance, sharding
 from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses, show_dry_run
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
@@ -27,6 +27,7 @@ def command() -> None:
     pynori database create crm --node A --node C            clients prefer the first node
     pynori database add-node crm                            copies it to the node with the fewest databases
     pynori database remove-node crm C                       deletes the copy on that node
+    pynori database shard status crm                        shows the shards of a sharded database
     pynori database verify crm                              compares the copies
     """
 
@@ -44,6 +45,8 @@ def list_all(url: str) -> None:
             for field, name in (("Members", "members"), ("Promotables", "promotables"), ("Rehabs", "rehabs"))
             if groups[field]
         ]
+        if each.get("IsSharded"):
+            roles.insert(0, f"{each['ShardCount']} shards")
         show(f"{each['Name']:24} {each['State']:28} {'; '.join(roles)}")
         for tag, status in groups["Status"].items():
             if status["LastError"]:
@@ -62,10 +65,14 @@ def list_all(url: str) -> None:
     help="A node that holds it; repeatable. Clients prefer the first.",
 )
 @click.option("--dynamic", is_flag=True, help="Replace a node that stays unreachable by another one.")
+@click.option("--shards", type=sharding.COUNT, help="Divide the database among so many shards.")
 @key_option("--key-file", "Encrypt the database with this key.")
-def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...], dynamic: bool) -> None:
+def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...], dynamic: bool, shards: int) -> None:
     """Create database NAME."""
-    record = {"DatabaseName": name, "Topology": {"Members": list(nodes), "DynamicNodesDistribution": dynamic}}
+    topology = {"Members": list(nodes), "DynamicNodesDistribution": dynamic}
+    record: dict[str, Any] = {"DatabaseName": name, "Topology": topology}
+    if shards:
+        record["Sharding"] = {"Shards": dict.fromkeys(map(str, range(shards)), topology)}
     with server_at(url) as client:
         if (key := given_key("--key-file")) is not None:
             if not client.is_secure:
@@ -217,7 +224,7 @@ def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool
     say(f"the members of {name} are equal: {repaired}")
 
 
-for subcommand in maintenance.OF_DATABASE:
+for subcommand in (*maintenance.OF_DATABASE, sharding.command):
     command.add_command(subcommand)
 
 
@@ -252,8 +259,9 @@ def _left(found: dict[str, Any], has_repaired: bool) -> list[str]:
 
 def _nodes_of(client: HttpClient, name: str) -> list[str]:
     """Return the tags of the nodes that hold a database; none if there is no such database."""
-    groups = {known.lower(): group for known, group in maintenance.groups_of(client).items()}
-    return list(groups[name.lower()]["Status"]) if name.lower() in groups else []
+    groups = maintenance.groups_of(client).items()
+    own = [group for known, group in groups if name.lower() in (known.lower(), known.lower().partition("$")[0])]
+    return list(dict.fromkeys(tag for group in own for tag in group["Status"]))
 
 
 def _delete(url: str, name: str, **parameters: Any) -> None:

@@ -310,7 +310,10 @@ def _show_moves(moves: list[dict[str, Any]]) -> None:
 
 def groups_of(client: HttpClient) -> dict[str, Any]:
     """The nodes of each database, by its name."""
-    return {database["Name"]: database["NodesTopology"] for database in client.get_json("/databases")["Databases"]}
+    return {
+        database["Name"]: database["NodesTopology"]
+        for database in client.get_json("/databases?shards=true")["Databases"]
+    }
 
 
 def _instances(url: str, name: str, only: str | None) -> dict[str, str]:

@@ -26,7 +26,8 @@ import msgspec
 from pynori_core.documents import Batch, format_ticks
 
 from pynori import limits
-from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, SearchedDatabase, free_from, search
+from pynori.documents.number_search import SearchedDatabase, search
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, free_from
 from pynori.documents.view import can_be_stored
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.clock import Clock, wire_ticks

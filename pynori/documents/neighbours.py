@@ -6,9 +6,8 @@ error for any other id. Code that may need such a document reads it through one 
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
-from typing import Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
 from pynori_core.base import ConflictError
@@ -16,6 +15,9 @@ from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
 
 from pynori.documents.foreign_rows import ForeignRow, ShardImports
 from pynori.errors import WrongShard
+
+if TYPE_CHECKING:
+    import asyncio
 
 Result = TypeVar("Result")
 Holds = Callable[[str], bool]
@@ -179,6 +181,8 @@ class BlockingReads:
         return self._wait_for(self.neighbours.imports.read_rows(id, read, arguments, options))
 
     def _wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
+        import asyncio  # an embedded database opens without it
+
         if asyncio._get_running_loop() is self._loop:
             work.close()
             raise WrongShard("the request needs a document that another shard holds")

@@ -7,16 +7,10 @@ the order of their text: one look tells that no id begins with `users/12`, and s
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeVar
+from collections.abc import Sequence
+from typing import Any, Protocol
 
-from pynori.documents.neighbours import BlockingReads
 from pynori.errors import DocumentConflict
-from pynori.limits import GIL_STEP_ITEMS
-from pynori.runtime.scheduling import gil
-
-Result = TypeVar("Result")
 
 ID_PREFIX = "Raven/Hilo/"  # before a tag: the document with the highest number that was given away
 POSITION_PREFIX = "hilo/"  # before a tag: the position with the same
@@ -33,47 +27,6 @@ class NumberedDocuments(Protocol):
     def head(self, id: str) -> Any: ...
     def load(self, ids: Sequence[str], *, metadata_only: bool) -> Any: ...
     def list_by_prefix(self, prefix: str, *, page_size: int, metadata_only: bool) -> bytes: ...
-
-
-class SearchedDatabase(NumberedDocuments, Protocol):
-    """A database that may be a shard."""
-
-    def blocking_reads(self) -> BlockingReads | None: ...
-
-
-class _Loaded(NamedTuple):
-    found: int
-
-
-class _AllShards:
-    """The ids of all shards of a database, for a search in a thread."""
-
-    conflict_count = 0  # a shard with conflicts says that it may have any prefix
-
-    def __init__(self, reads: BlockingReads) -> None:
-        self._reads = reads
-
-    def head(self, id: str) -> Any:
-        return self._reads.fetch([id], has_json=False)[0]
-
-    def load(self, ids: Sequence[str], *, metadata_only: bool) -> _Loaded:
-        return _Loaded(sum(document is not None for document in self._reads.fetch(ids, has_json=False)))
-
-    def list_by_prefix(self, prefix: str, *, page_size: int, metadata_only: bool) -> bytes:
-        return b"" if self._reads.has_prefix(prefix) else NO_DOCUMENTS
-
-
-async def search(database: SearchedDatabase, work: Callable[[NumberedDocuments], Result]) -> Result:
-    """Run a search among the ids of a database. In a sharded one it covers all shards, and runs in a thread."""
-    reads = database.blocking_reads()
-    return work(database) if reads is None else await asyncio.to_thread(work, _AllShards(reads))
-
-
-async def existing(database: SearchedDatabase, ids: Sequence[str]) -> list[bool]:
-    """Return for each id what `exists` does, on any shard."""
-    if (reads := database.blocking_reads()) is not None:
-        return [document is not None for document in await reads.neighbours.fetch(ids, has_json=False)]
-    return await gil.run(len(ids) > GIL_STEP_ITEMS, lambda: [exists(database, id) for id in ids])
 
 
 def id_prefix(collection: str) -> str:

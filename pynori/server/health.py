@@ -10,6 +10,7 @@ from dataclasses import replace
 from typing import Any
 
 from pynori import limits
+from pynori.cluster.model.sharding import plain_name
 from pynori.runtime.clock import wire_time
 from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
 from pynori.server.server import Server
@@ -64,7 +65,7 @@ def _without_cause(problem: Problem) -> Problem:
 def of_databases(server: Server, names: list[str]) -> dict[str, Any]:
     """The body of `/health` without what concerns the machine, or other databases than these."""
     own = {ALL_DATABASES, *(name.lower() for name in names)}
-    problems = [each for each in server.problems() if (each.database or "").lower() in own]
+    problems = [each for each in server.problems() if plain_name(each.database or "").lower() in own]
     return {"status": _status(server, problems), **_node(server), "databases": len(names), **_lists(problems)}
 
 

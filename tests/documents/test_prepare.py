@@ -85,6 +85,7 @@ def test_groups_are_prepared_while_others_are_written(monkeypatch: pytest.Monkey
             get, head, snapshot = database.get, database.head, database.snapshot
             last_etag = 0
             id_separator = "/"
+            neighbours = None
 
             def submit(self, batch: object) -> asyncio.Future[object]:
                 async def late() -> object:

@@ -53,6 +53,7 @@ typedef enum pynori_code {
     PYNORI_CLOSED = 9,
     PYNORI_EXPRESSION = 10,         /* a program of an index failed on a document; no call here runs one */
     PYNORI_WRONG_KEY = 11,          /* the folder is encrypted: Python opens it, with its key */
+    PYNORI_FOREIGN = 12,            /* another shard holds the id; no call here opens a folder as a shard */
     /* The world failed. */
     PYNORI_IO = 20,                 /* error.system_error is the errno */
     PYNORI_DISK_FULL = 21,

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Mapping
 
+from pynori.cluster.model.sharding import plain_name
 from pynori.errors import Overloaded
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
@@ -34,7 +35,7 @@ class Admission:
             return
         if route.path.endswith(SETTINGS_PATH) and request.may(Permission.OPERATOR):
             return  # the way to raise a limit stays open
-        gate = gates.get(request.database_name.lower())
+        gate = gates.get(plain_name(request.database_name).lower())
         if self._gate is not None and self._gate is not gate:
             self._gate.leave(client, transport)
         self._gate = gate

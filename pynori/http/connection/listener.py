@@ -279,7 +279,9 @@ class Listener:
         for connection in list(self.connections):
             check_time(connection, self.limits, now)
         if self.gates:
-            self.server.databases.tenants.gates.keep(self.server.state.records.has)
+            self.server.databases.tenants.gates.keep(
+                lambda name: name in self.sharded or self.server.state.records.has(name)
+            )
         for gate in self.gates.values():
             gate.tidy()
         for name in set(self.databases_in_use()) - {""}:

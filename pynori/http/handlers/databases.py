@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
 from functools import partial
 from typing import Any
@@ -24,7 +25,7 @@ from pynori.errors import (
 )
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request, one_spelling
-from pynori.http.core.response import Response, json_response
+from pynori.http.core.response import Reply, Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.runtime.clock import wire_time
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
@@ -37,8 +38,8 @@ from pynori.server.databases.record_checks import (
 from pynori.server.parts.tenants.settings import stated_limits, with_limits_of
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
-from pynori.server.sharding.changes import asks_for_shards, with_default_shards
-from pynori.server.sharding.status import shown_record
+from pynori.server.sharding.changes import asks_for_shards, shown_topology, with_default_shards
+from pynori.server.sharding.status import shown_record, summary
 
 # The server alone writes these, and clients send them back in another form.
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")
@@ -251,11 +252,13 @@ def record_of(request: Request) -> dict[str, Any]:
     return found
 
 
-def list_all(request: Request) -> Response:
-    """Return the databases that the caller may read, or the one with the given `name`."""
+def list_all(request: Request) -> Reply:
+    """Return the databases that the caller may read, or the one with the given `name`. `shards=true` lists shards."""
     name = one_spelling(request.text("name"))
     state = request.server.state
     if name:
+        if state.sharded.get(name) is not None and request.may(Permission.READ, name):
+            return _one_sharded(request, name)
         found = state.records.get(name)
         if found is None or not request.may(Permission.READ, name):
             missing = DatabaseDoesNotExist(name)
@@ -263,11 +266,46 @@ def list_all(request: Request) -> Response:
             return Response(404, fields=fields.encode("ascii"))
         return json_response(database_info(request, found["DatabaseName"]))
     start = request.number("start", 0)
-    readable = [each for each in request.server.databases.names() if request.may(Permission.READ, each)]
+    lists_shards = request.flag("shards")
+    known = state.records.names() if lists_shards else request.server.databases.names()
+    readable = [each for each in known if request.may(Permission.READ, each)]
     names = readable[start:][: request.number("pagesize", 2**31 - 1)]
     if request.flag("namesonly"):
         return json_response({"Databases": names})
+    if not lists_shards and any(map(state.sharded.get, names)):
+        return _with_sharded(request, names)
     return json_response({"Databases": [database_info(request, name) for name in names]})
+
+
+async def _one_sharded(request: Request, name: str) -> Response:
+    return json_response(await _sharded_info(request, name))
+
+
+async def _with_sharded(request: Request, names: list[str]) -> Response:
+    sharded = [name for name in names if request.server.state.sharded.get(name)]
+    infos = {name: database_info(request, name) for name in names if name not in sharded}
+    infos |= zip(sharded, await asyncio.gather(*(_sharded_info(request, name) for name in sharded)), strict=True)
+    return json_response({"Databases": [infos[name] for name in names]})
+
+
+async def _sharded_info(request: Request, name: str) -> dict[str, Any]:
+    """Return the entry of a sharded database. It has no counts unless all shards give theirs."""
+    shard_map = request.server.state.sharded.find(name)
+    info = database_info(request, shard_map.record_name)
+    last_backup = request.server.backups.last_success(shard_map.name)
+    for own in ("DocumentsCount", "TotalSize", "LoadError"):
+        info.pop(own, None)
+    info |= {
+        "Name": shard_map.name,
+        "IsSharded": True,
+        "IsHere": True,  # every node serves it
+        "ShardCount": len(shard_map.shards),
+        "NodesTopology": nodes_topology(request, shown_topology(shard_map)),
+        "BackupInfo": {"LastBackup": wire_time(last_backup)} if last_backup else None,
+    }
+    if shard_map.is_disabled:
+        return {**info, "State": "disabled", "LoadError": None}
+    return info | await summary(request.server.sharding.shards(name), shard_map)
 
 
 def database_info(request: Request, name: str) -> dict[str, Any]:
@@ -367,6 +405,7 @@ def compact(request: Request) -> Response:
     server = request.server
     operation = request.start_operation(server.operations, "DatabaseCompact", f"Compacting database: {name}")
     try:
+        refuse_sharded(request, name)
         server.databases.start_compaction(name, operation)
     except PynoriError as error:
         operation.fail(error)
@@ -389,13 +428,18 @@ async def set_lock(request: Request) -> Response:
     return Response(204)
 
 
+def refuse_sharded(request: Request, name: str) -> None:
+    """Raise OperationFailed if a request that is about one group of instances names a whole sharded database."""
+    state = request.server.state
+    if not state.records.has(name) and (shard_map := state.sharded.get(name)) is not None:
+        shards = ", ".join(shard.name for shard in shard_map.shards[:8])
+        raise OperationFailed(f"database '{name}' is sharded. Name one of its shards: {shards}")
+
+
 def named_record(request: Request, name: str) -> dict[str, Any]:
     """The record of a database that a request to the server names. Raises: NamedDatabaseDoesNotExist."""
+    refuse_sharded(request, name)
     found = request.server.state.records.get(name)
-    if found is None and (shard_map := request.server.state.sharded.get(name)) is not None:
-        raise OperationFailed(
-            f"database '{name}' is sharded. Name one of its shards, such as '{shard_map.record_name}'."
-        )
     if found is None:
         raise NamedDatabaseDoesNotExist(name)
     return found

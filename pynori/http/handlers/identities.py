@@ -16,7 +16,8 @@ from typing import TypeVar
 
 from pynori import limits
 from pynori.documents.database import Database
-from pynori.documents.numbers import existing, free_from, search
+from pynori.documents.number_search import existing, search
+from pynori.documents.numbers import free_from
 from pynori.documents.view import key
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX

@@ -14,7 +14,7 @@ from pynori.cluster.model.records import Record
 from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
-from pynori.http.handlers.databases import named_record, record_of
+from pynori.http.handlers.databases import named_record, record_of, refuse_sharded
 from pynori.http.handlers.tasks import mentors_of
 from pynori.replication.relay import relay
 from pynori.runtime.journal_folders import journal_folder, move_journals
@@ -82,6 +82,7 @@ async def repair(request: Request) -> Response:
 
     server, name = request.server, request.required("name")
     request.note(force=request.flag("force"))
+    refuse_sharded(request, name)
     work = repair(server.state, server.databases, name, request.flag("force"))
     source, loss = await server.databases.uninterrupted(f"repair of {name}", work)
     losses = [loss] if loss else []

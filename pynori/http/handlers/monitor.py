@@ -172,6 +172,6 @@ def _cursor(request: Request) -> int | None:
 
 def _database(request: Request) -> str | None:
     """That of the path, which need not be on this node."""
-    if request.database_name and not request.server.state.records.has(request.database_name):
+    if request.database_name and not request.server.monitor.group_id(request.database_name):
         raise DatabaseDoesNotExist(request.database_name)
     return request.database_name or None

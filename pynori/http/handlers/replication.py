@@ -18,7 +18,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
 from pynori.http.core.secrets import shown_to
-from pynori.http.handlers.databases import named_record
+from pynori.http.handlers.databases import named_record, refuse_sharded
 from pynori.http.handlers.documents import put_answer, store_body
 from pynori.replication.conflicts import ordered
 from pynori.replication.incoming import IncomingLink
@@ -207,6 +207,7 @@ async def verify(request: Request) -> Response:
     server, name, missing = request.server, request.named_database(), request.text("missing") or None
     if missing not in (None, KEEP, DELETE):
         raise InvalidArgument(f"missing must be '{KEEP}' or '{DELETE}', got '{request.text('missing')[:40]}'")
+    refuse_sharded(request, name)
     await server.databases.loading.load(name)
     report, unreached = await verify_members(
         server.state, name, lambda: server.databases.find(name).replication.side(), request.flag("repair"), missing

@@ -88,13 +88,13 @@ async def move_buckets(request: Request) -> Response:
 
 
 async def cancel(request: Request) -> Response:
-    """Cancel the resharding of a database, and delete what it has copied."""
+    """Cancel the resharding of a database or the moves of its shards, and delete what they have copied."""
     await request.server.sharding.changes.cancel(request.named_database())
     return Response(204)
 
 
 async def set_rate(request: Request) -> Response:
-    """Set `bytesPerSecond` for the resharding of a database that is under way. 0 removes the limit."""
+    """Set `bytesPerSecond` for the running resharding of a database. 0 removes the limit."""
     request.required(RATE)
     await request.server.sharding.changes.set_rate(request.named_database(), _rate(request))
     return Response(204)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from functools import reduce
 from typing import Any, Final
@@ -9,13 +10,14 @@ from typing import Any, Final
 import msgspec
 from pynori_core.documents import merge_vectors
 
+from pynori.cluster.model import database_topology
 from pynori.http.core.response import Response, json_response
+from pynori.http.core.secrets import shown_to
+from pynori.http.handlers.instances import reports_of
 from pynori.http.sharded.orchestrator import Orchestrator
-from pynori.http.sharded.rules import ONE_SHARD, Rules, each, own, refused, summed
+from pynori.http.sharded.rules import HERE, ONE_SHARD, Rules, each, own, summed
+from pynori.orchestrator.shards import together
 from pynori.server.server import Server
-
-_NOT_YET = refused("does not support this request")
-
 
 SHARED_COUNTS: Final = ("CountOfIndexes", "CountOfIdentities", "CountOfCompareExchange")  # each shard reports all
 
@@ -51,21 +53,40 @@ def _latest(parts: Sequence[Any]) -> str | None:
     return max(part["LastIndexingTime"] or "" for part in parts) or None
 
 
+async def checkpoint(orchestrator: Orchestrator) -> Response:
+    server = orchestrator.request.server
+    for opened in list(server.sharding.local_instances(orchestrator.map.name)):
+        await asyncio.to_thread(opened.database.checkpoint)
+    return json_response({"NodeTag": server.node_tag})
+
+
+async def instances(orchestrator: Orchestrator) -> Response:
+    """List the instances of all shards, also of those that are down."""
+    request = orchestrator.request
+    tag = request.tag_of(request.text("node"))
+    shards = [
+        shard for shard in orchestrator.map.shards if not tag or tag in database_topology.instances(shard.topology)
+    ]
+    reports = await together(reports_of(request, shard.name, shard.topology) for shard in shards)
+    nodes = [{**node, "Shard": shard.number} for shard, own in zip(shards, reports, strict=True) for node in own]
+    return json_response(shown_to(request, {"Nodes": nodes}))
+
+
 def register(server: Server) -> None:
-    """Add the calls that these routes make on the shards."""
+    """These routes need no calls of their own."""
 
 
 _STATISTICS = own(statistics, "each shard")
 RULES: Rules = {
-    "POST /admin/checkpoint": _NOT_YET,
+    "POST /admin/checkpoint": own(checkpoint, "this node's shards"),
     "PUT /admin/journals": ONE_SHARD,
-    "GET /admin/queries": _NOT_YET,
-    "POST /admin/queries/cancel": _NOT_YET,
-    "GET /admin/requests": _NOT_YET,
-    "GET /admin/slow-queries": _NOT_YET,
+    "GET /admin/queries": HERE,
+    "POST /admin/queries/cancel": HERE,
+    "GET /admin/requests": HERE,
+    "GET /admin/slow-queries": HERE,
     "GET /debug/storage/report": ONE_SHARD,
     "GET /healthcheck": each(summed),
-    "GET /instances": _NOT_YET,
+    "GET /instances": own(instances, "each shard"),
     "GET /stats": _STATISTICS,
     "GET /stats/detailed": _STATISTICS,
     "GET /stats/essential": _STATISTICS,

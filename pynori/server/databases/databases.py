@@ -85,8 +85,9 @@ class Databases(OpenDatabases):
         self._restores: dict[str, Operation] = {}  # those that run, by lower-case name
 
     def names(self) -> list[str]:
-        """Names of all databases, open or not, in order."""
-        return self._state.records.names()
+        """Names of all databases, open or not, in order. A sharded one stands once."""
+        names = self._state.records.names()
+        return list(dict.fromkeys(map(sharding.plain_name, names))) if self._state.sharded.maps else names
 
     def problems(self) -> list[Problem]:
         return super().problems() + self.keys.problems() + self._instances.problems()

@@ -41,8 +41,9 @@ class SlowQueries:
         self._own: dict[str, Ring[Entry]] = {}  # by the group id of a database
         self._counts = Counter[tuple[str, str]]()  # by group id and name
 
-    def follow(self, opened: OpenDatabase) -> None:
-        opened.running_queries.on_end = partial(self._ended, opened.name, opened.group_id)
+    def follow(self, opened: OpenDatabase, group_id: str) -> None:
+        """group_id: of its database, which all shards have in common."""
+        opened.running_queries.on_end = partial(self._ended, opened.name, group_id)
 
     def page(self, group_id: str | None, after: int | None) -> dict[str, Any]:
         """group_id: of a database; None: the log of the node."""

@@ -17,6 +17,7 @@ import msgspec
 import pynori
 from pynori.cluster.consensus.entries import decode_proposal
 from pynori.cluster.model import topology
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.raft.types import Entry, EntryKind
 from pynori.config import OPTIONS, Settings
 from pynori.errors import PynoriError
@@ -24,6 +25,7 @@ from pynori.indexes.index import Index
 from pynori.runtime import log, resources, thread_report
 from pynori.runtime.clock import wire_time
 from pynori.runtime.net.address import without_users
+from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.monitor import alerts, readiness
 from pynori.server.monitor.instance import instance_report, measure_backlogs
 from pynori.server.monitor.machine import disk_durations
@@ -76,7 +78,19 @@ def _kept_samples(monitor: Monitor, question: Question) -> Report:
 
 
 def _group_id(monitor: Monitor, question: Question) -> str | None:
-    return None if question.database is None else monitor.state.records.group_id(question.database)
+    if question.database is None:
+        return None
+    return monitor.group_id(question.database) or monitor.state.records.group_id(question.database)
+
+
+def _instances_of(monitor: Monitor, database: str | None) -> list[OpenDatabase]:
+    """Return the open instances of a database and of its shards, or those of all databases."""
+    instances = monitor.databases.open_databases()
+    if database is None:
+        return instances
+    return [
+        opened for opened in instances if database.lower() in (opened.name.lower(), plain_name(opened.name).lower())
+    ]
 
 
 def _slow_queries(monitor: Monitor, question: Question) -> Report:
@@ -90,8 +104,7 @@ def _queries(monitor: Monitor, question: Question) -> Report:
             "Database": opened.name, "Id": each.id, "Index": each.index_name, "Query": each.request.text,
             "DurationMs": round(now_ms - each.began_ms, 3), "IsStreaming": each.is_streaming,
         }
-        for opened in monitor.databases.open_databases()
-        if question.database is None or question.database.lower() == opened.name.lower()
+        for opened in _instances_of(monitor, question.database)
         for each in opened.running_queries.all()
     ]  # fmt: skip
     return {"Queries": found}
@@ -99,8 +112,8 @@ def _queries(monitor: Monitor, question: Question) -> Report:
 
 def _cancel_query(monitor: Monitor, question: Question) -> Report:
     """`count` is the query's id, and `id` the name of its index."""
-    opened, _ = monitor.databases.look_up((question.database or "").lower())
-    return {"WasRunning": opened is not None and opened.running_queries.kill(question.id, question.count)}
+    instances = _instances_of(monitor, question.database or "")
+    return {"WasRunning": any(opened.running_queries.kill(question.id, question.count) for opened in instances)}
 
 
 def _requests(monitor: Monitor, question: Question) -> Report:

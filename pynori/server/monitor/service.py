@@ -71,11 +71,13 @@ class Monitor(Service):
         self._tasks = Tasks()
         self._saving: asyncio.Task[None] | None = None
         self._loop = asyncio.get_running_loop()
-        databases.on_admit = self.slow_queries.follow
+        databases.on_admit = lambda opened: self.slow_queries.follow(opened, self.group_id(opened.name))
 
     def group_id(self, database: str) -> str:
         """Of the database with this name; "": there is none."""
         records = self.state.records
+        if (shard_map := self.state.sharded.maps.get(database.lower())) is not None:
+            return shard_map.id
         return records.group_id(database) if records.has(database) else ""
 
     def origin(self, option: Option) -> str:

@@ -20,7 +20,7 @@ from pynori.documents.export.lookups import count_documents
 from pynori.documents.export.storing import store_lines
 from pynori.documents.export.versions import is_archived
 from pynori.documents.kinds import Flag
-from pynori.documents.numbers import existing
+from pynori.documents.number_search import existing
 from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
 from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused
 from pynori.runtime.clock import Clock

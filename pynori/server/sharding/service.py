@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
+from prometheus_client.metrics_core import Metric
+
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import State
@@ -24,7 +26,7 @@ from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard import ShardHost
-from pynori.server.sharding import balancer, hand_over
+from pynori.server.sharding import balancer, hand_over, metrics
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
 from pynori.server.sharding.network import ShardNetwork
@@ -90,6 +92,9 @@ class ShardingService(Service):
 
     def problems(self) -> list[Problem]:
         return self._balancer.problems
+
+    def families(self) -> Iterator[Metric]:
+        return metrics.families(self._state.sharded.all(), self._databases.open_databases())
 
     async def run(self) -> None:
         self._tasks.start("balancer", self._balancer.run())

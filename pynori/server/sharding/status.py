@@ -27,6 +27,21 @@ async def describe(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
     }
 
 
+async def summary(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
+    """Return the state, the number of documents and the size, as the list of databases has them."""
+    groups = await asyncio.gather(*(_describe_group(shards, shard) for shard in shard_map.shards))
+    errors = [group["Error"] for group in groups if group["Error"]]
+    if shard_map.lost:
+        errors.append(f"the shard with the buckets {sharding.describe(shard_map.lost)} was lost")
+    if errors:
+        return {"State": "failed" if len(errors) >= len(groups) else "partly online", "LoadError": errors[0]}
+    return {
+        "State": "online",
+        "DocumentsCount": sum(group["DocumentCount"] for group in groups),
+        "TotalSize": {"SizeInBytes": sum(group["SizeInBytes"] for group in groups)},
+    }
+
+
 async def _describe_group(shards: Shards, group: Shard) -> dict[str, Any]:
     described = {
         "Number": group.number,
@@ -62,11 +77,11 @@ async def progress(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
                 total += report.last_etag
         async with asyncio.timeout(REPORT_S_MAX):
             await check_nearly_current(shards, shard_map)
-        waiting_for = "the switch"
+        waiting_for = "the switch is next"
     except NotReady as error:
         waiting_for = str(error)
     except TimeoutError:
-        waiting_for = "a node that does not respond"
+        waiting_for = "a node does not respond"
     return {"Processed": processed, "Total": total, "WaitingFor": waiting_for}
 
 

@@ -1,4 +1,4 @@
-"""The contract of `pynori.open`: every test here runs on memory, a folder, a joined folder, a server and a cluster."""
+"""The contract of `pynori.open`: each test runs on memory, a folder, a joined one, a server, a cluster and shards."""
 
 import asyncio
 import itertools
@@ -42,7 +42,7 @@ def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
     thread.close()
 
 
-@pytest.fixture(params=["memory", "folder", "joined", "server", "cluster"])
+@pytest.fixture(params=["memory", "folder", "joined", "server", "cluster", "sharded"])
 def connect(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable[[], pynori.Database]]:
     """Opens one database again and again, as several programs would."""
     place = request.param
@@ -58,11 +58,20 @@ def connect(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable
             address = request.getfixturevalue("url")
         elif place == "cluster":
             address = f"{request.getfixturevalue('nodes')[0]}/{next(NAMES)}"
+        elif place == "sharded":
+            address = create_sharded(request.getfixturevalue("nodes")[0], next(NAMES))
         yield lambda: opened.enter_context(pynori.open(address))
-        if place == "cluster":
+        if place in ("cluster", "sharded"):
             delete(request.getfixturevalue("nodes")[0], address.rpartition("/")[2], opened)
     if place in ("folder", "joined"):
         assert check(tmp_path / "db") == []
+
+
+def create_sharded(url: str, name: str) -> str:
+    record = {"DatabaseName": name, "Sharding": {"Shards": {"0": {}, "1": {}, "2": {}}}}
+    with HttpClient(url) as client:
+        client.call("PUT", "/admin/databases", record)
+    return f"{url}/{name}"
 
 
 def delete(url: str, name: str, opened: ExitStack) -> None:

@@ -20,9 +20,9 @@ FIRST_SEED = 5_000
 MUTANTS = {
     "link tells its vector as of after the last etag": one(
         "pynori.replication.outgoing",
-        "step = sender.next_step(database.change_vector, database.last_etag, now)",
+        "step = sender.next_step(self._told(database.change_vector), database.last_etag, now)",
         "last_etag = database.last_etag\n"
-        "            step = sender.next_step(database.change_vector, last_etag, now)",
+        "            step = sender.next_step(self._told(database.change_vector), last_etag, now)",
     ),
     "acceptance leaves before the batch is durable": Mutant(
         "pynori.replication.incoming",
@@ -190,7 +190,7 @@ GUARDS = {
         "if False:",
     ),
     "the only node of a database is removed unasked": one(
-        "pynori.server.databases.databases", "if keeps_database:", "if False:"
+        "pynori.server.databases.databases", "if keeps_database or ", "if "
     ),
     "a clone starts beside its original": one(
         "pynori.server.services.addresses", "if not is_in_place and await self._has_this_node(url):", "if False:"

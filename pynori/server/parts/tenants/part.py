@@ -12,6 +12,7 @@ from prometheus_client.metrics_core import Metric
 from pynori_core.base import EngineError
 
 from pynori.cluster.model.records import Record, group_id
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.documents.database import Database
@@ -59,7 +60,7 @@ class DatabaseLimits(Part):
 
     def follow(self, record: Record) -> None:
         self.limits = limits_of(record["Settings"], self._tenants.defaults)
-        self._tenants.gates.follow(self.name, self.limits[Limit.CONNECTIONS], self.limits[Limit.REQUESTS])
+        self._tenants.gates.follow(plain_name(self.name), self.limits[Limit.CONNECTIONS], self.limits[Limit.REQUESTS])
         self._database.query_memory.size_bytes_max = self.limits[Limit.QUERY_MEMORY] * MIB
         self._limit_scripts(self.limits[Limit.SCRIPT_MEMORY] * MIB)
         self._background.bytes_per_s = self.limits[Limit.BACKGROUND] * MIB
@@ -129,7 +130,7 @@ class DatabaseLimits(Part):
         self._is_watching = False
 
     def _gate(self) -> Gate:
-        return self._tenants.gates.by_name.get(self.name.lower()) or Gate(self.name)
+        return self._tenants.gates.by_name.get(plain_name(self.name).lower()) or Gate(self.name)
 
     def _limit_scripts(self, size_bytes: int) -> None:
         for realm in (self._database.id, patch_realm(self._database.id)):

@@ -1,0 +1,40 @@
+"""The metrics of sharded databases. Sizes are among the metrics of databases, under the name of each shard."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.metrics_core import Metric
+
+from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.sharding import ShardMap
+from pynori.server.databases.open_database import OpenDatabase
+
+
+def families(maps: Sequence[ShardMap], instances: Sequence[OpenDatabase]) -> Iterator[Metric]:
+    buckets = GaugeMetricFamily("pynori_sharding_buckets", "Buckets of a shard.", labels=["database", "state"])
+    nodes = GaugeMetricFamily(
+        "pynori_sharding_instances",
+        "1 for each node that has an instance of a shard.",
+        labels=["database", "node", "role"],
+    )
+    moves = GaugeMetricFamily("pynori_sharding_moves", "Instances of a shard that are moving.", labels=["database"])
+    reshardings = GaugeMetricFamily(
+        "pynori_sharding_resharding", "1 while a sharded database is being resharded, else 0.", labels=["database"]
+    )
+    intents = GaugeMetricFamily(
+        "pynori_sharding_prepared_batches", "Parts of batches that wait for their decision.", labels=["database"]
+    )
+    for shard_map in maps:
+        reshardings.add_metric([shard_map.name], shard_map.resharding is not None)
+        for group in shard_map.groups:
+            buckets.add_metric([group.name, group.state.lower()], sharding.count(group.buckets))
+            moves.add_metric([group.name], len(database_topology.moves(group.topology)))
+            for field, role in database_topology.ROLES.items():
+                for tag in group.topology[field]:
+                    nodes.add_metric([group.name, tag, role.lower()], 1)
+    for opened in instances:
+        if opened.shard.instance is not None:
+            intents.add_metric([opened.name], len(opened.shard.instance.intents))
+    yield from (buckets, nodes, moves, reshardings, intents)

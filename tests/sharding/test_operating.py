@@ -1,0 +1,87 @@
+"""What operators see of a sharded database, and the commands with which they change it."""
+
+import json
+import subprocess
+import sys
+
+import pytest
+
+import pynori
+from pynori.errors import ShardUnavailable
+from tests.sharding.databases import Db, Refused
+
+
+def command(node, *words):
+    done = subprocess.run(
+        [sys.executable, "-m", "pynori", "database", *map(str, words), "--url", node.url],
+        capture_output=True,
+        text=True,
+    )
+    return done.returncode, done.stdout + done.stderr
+
+
+def test_the_commands_create_show_split_and_delete(cluster):
+    node = cluster.nodes[1]
+    assert command(node, "create", "crm", "--shards", 2)[0] == 0
+    Db(node.url, "crm").store({f"things/{number}": {} for number in range(30)})
+    assert "2 shards" in command(node, "list")[1]
+
+    code, output = command(node, "shard", "split", "crm", 0)
+    assert (code, output.splitlines()[-1]) == (0, "Database 'crm' has the new shards 2, 3")
+    shards = json.loads(command(node, "shard", "status", "crm", "--json")[1])["Shards"]
+    assert sum(shard["DocumentCount"] for shard in shards if shard["State"] == "Serving") == 30
+    assert "524288-1048575" in command(node, "shard", "status", "crm")[1]
+
+    code, output = command(node, "shard", "split", "crm", 0)
+    assert code and "has no shard 0. Its shards are 1, 2, 3." in output
+    assert command(node, "delete", "crm", "--yes")[0] == 0
+    assert "crm" not in command(node, "list")[1]
+
+
+def test_the_list_has_a_sharded_database_once(db):
+    db.store({f"things/{number}": {} for number in range(30)})
+    listed = [entry for entry in db.server.ask("GET", "/databases")["Databases"] if db.name in entry["Name"].split("$")]
+    assert [(entry["Name"], entry["ShardCount"], entry["DocumentsCount"]) for entry in listed] == [(db.name, 3, 30)]
+    assert f"{db.name}$2" in db.server.ask("GET", "/databases", shards="true", namesOnly="true")["Databases"]
+
+
+def test_metrics_and_reports_name_the_shards(db):
+    metrics = db.server.send("GET", "/metrics").body.decode()
+    assert f'pynori_sharding_instances{{database="{db.name}$1",node="B",role="member"}} 1' in metrics
+    assert f'pynori_database_size_bytes{{database="{db.name}$0"}}' in metrics
+    assert [(node["Shard"], node["Tag"]) for node in db.ask("GET", "/instances")["Nodes"]] == [
+        (0, "A"),
+        (1, "B"),
+        (2, "C"),
+    ]
+    db.ask("GET", "/admin/requests")
+    db.load("things/1")
+    assert "things%2F1" in json.dumps(db.ask("GET", "/admin/requests", after=0))
+
+
+def test_maintenance_takes_the_name_of_a_shard(db):
+    ids = [db.id_in(shard) for shard in range(3)]
+    db.store({id: {} for id in ids})
+    with pytest.raises(Refused, match=r"is sharded\. Name one of its shards"):
+        db.server.ask("POST", "/admin/databases/verify", name=db.name)
+    db.server.finish(db.server.ask("POST", "/admin/compact", {"DatabaseName": f"{db.name}$0"}))
+    db.store({id: {"Again": True} for id in ids})
+    assert all(db.load(id)["Again"] for id in ids)
+
+
+def test_the_python_api_goes_on_with_the_shards_that_are_up(own_cluster):
+    db = own_cluster.create(3)
+    ids = [db.id_in(shard) for shard in range(3)]
+    with pynori.open(f"{db.url}/{db.name}", topology_cache=False) as database:
+        for id in ids:
+            database.put(id, {"Count": 1})
+        own_cluster.nodes[2].kill()
+        for id in ids[:2]:
+            database.put(id, {"Count": 2})
+            assert database.get(id)["Count"] == 2
+        with pytest.raises(ShardUnavailable, match="shard 2"):
+            database.get(ids[2])
+    code, output = command(own_cluster.nodes[0], "shard", "status", db.name)
+    assert code == 7 and "shard 2 of database" in output
+    assert db.server.ask("GET", "/databases", name=db.name)["State"] == "partly online"
+    own_cluster.nodes[2].start()
