@@ -69,6 +69,7 @@ nav:
       - operating.md
       - cores.md
       - cluster.md
+      - sharding.md
       - key-value-operations.md
       - studio-administration.md
       - monitoring.md

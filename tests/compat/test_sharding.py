@@ -1,0 +1,27 @@
+"""The notes that a shard keeps of batches over several shards are read as format 1 wrote them."""
+
+from pathlib import Path
+
+import msgspec
+from pynori_core.documents import batch_keys
+
+from pynori.orchestrator.commit import Decision
+from pynori.orchestrator.intents import StoredIntent
+from pynori.orchestrator.parts import Part
+from pynori.orchestrator.shards import Instance
+
+FOLDER = Path(__file__).parent / "sharding"
+
+
+def test_an_intent_of_format_1():
+    stored = (FOLDER / "intent-1.msgpack").read_bytes()
+    intent = msgspec.msgpack.decode(stored, type=StoredIntent)
+    assert (intent.version, intent.coordinator) == (1, Instance("A", "shop$0", "group"))
+    batch = intent.part.batch()
+    assert batch_keys(batch) == ({b"orders/1", b"orders/2", b"orders/3"}, [b"drafts/"])
+    assert msgspec.msgpack.encode(StoredIntent(1, intent.coordinator, Part.of(batch, [0, 1, 2, 3]))) == stored
+
+
+def test_a_decision_of_format_1():
+    decision = msgspec.msgpack.decode((FOLDER / "decision-1.msgpack").read_bytes(), type=Decision)
+    assert decision == Decision(1, [Instance("B", "shop$1", "group")])
