@@ -2,16 +2,28 @@
 
 import json
 import random
+from concurrent.futures import ThreadPoolExecutor
+from http.client import IncompleteRead
+from urllib.request import urlopen
 
 import pytest
 
-from tests.sharding.databases import VOLATILE, Pair, stable
+from tests.sharding.databases import VOLATILE, Db, Pair, Refused, stable
+from tests.waiting import wait_until
 
 SEED = 20261229
 WORDS = ("red", "green", "blue", "lamp", "chair", "table", "soft", "hard", "oak", "steel", "rare", "unique")
 MIXED = (None, True, False, 3, -2.5, 10, 2**60, "10", "9", "a\0b", "a", "B", "2020-01-02T03:04:05.0000000Z", "01:00:00")
 COUNT = 150
 OF_THE_MOMENT = VOLATILE | {"ResultEtag", "DurationInMs", "IndexTimestamp", "LastQueryTime", "IndexName"}
+PARAMETERS = {"vector": [1, 0.5, 0, -1]}
+REVERSED = "(a, b) => { const [x, y] = [a, b].map(text => [...text].reverse().join('')); return (x > y) - (x < y) }"
+# Creates one automatic index for all tests, which saves building one for each.
+WITH_ALL_FIELDS = """
+    from Things where search(Text, 'a') or vector.search(Vector, $vector)
+    or spatial.within(spatial.point(Latitude, Longitude), spatial.circle(1, 45, 5))
+    order by Serial, Name, Count, Price, Mixed, Rare, Tags, Absent
+"""
 INDEXES = [
     {
         "Name": "Things/Search",
@@ -46,20 +58,23 @@ def random_thing(generator, serial):
     return thing
 
 
-def fill(pair):
+def fill(databases):
     generator = random.Random(SEED)
-    pair.store({f"things/{serial}": random_thing(generator, serial) for serial in range(COUNT)})
-    pair.store({f"owners/{n}": {"Name": f"owner{n}", "Serial": 1000 + n} for n in range(10)}, "Owners")
-    ids = [f"{name}/{number}" for name in ("things", "owners") for number in range(10)]
-    for database in pair:
+    things = {f"things/{serial}": random_thing(generator, serial) for serial in range(COUNT)}
+    owners = {f"owners/{serial}": {"Name": f"owner{serial}", "Serial": 1000 + serial} for serial in range(10)}
+    commands = []
+    for number, id in enumerate(f"{name}/{serial}" for name in ("things", "owners") for serial in range(10)):
+        entry = {"Timestamp": "2020-01-01T00:00:00.0000000Z", "Values": [number]}
+        counters = {"DocumentId": id, "Operations": [{"Type": "Increment", "CounterName": "n", "Delta": number}]}
+        commands.append({"Type": "Counters", "Id": id, "Counters": counters})
+        commands.append({"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": "Heat", "Appends": [entry]}})
+    for database in databases:
+        database.store(things)
+        database.store(owners, "Owners")
+        database.save(*commands)
         database.ask("PUT", "/admin/indexes", {"Indexes": INDEXES})
-        for number, id in enumerate(ids):
-            entry = {"Timestamp": "2020-01-01T00:00:00.0000000Z", "Values": [number]}
-            counters = {"DocumentId": id, "Operations": [{"Type": "Increment", "CounterName": "n", "Delta": number}]}
-            database.save(
-                {"Type": "Counters", "Id": id, "Counters": counters},
-                {"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": "Heat", "Appends": [entry]}},
-            )
+        database.ask("PUT", "/admin/sorters", {"Sorters": [{"Name": "Reversed", "Code": REVERSED}]})
+        database.query(WITH_ALL_FIELDS, QueryParameters=PARAMETERS)
 
 
 @pytest.fixture(scope="module")
@@ -132,11 +147,7 @@ def random_query(generator):
         generator.choice(("", "limit 0", "limit 7", f"limit {number}, 5", "limit 110, 20")),
         generator.choice(("", "filter_limit 30")) if filter else "",
     )
-    return " ".join(filter_empty(clauses))
-
-
-def filter_empty(clauses):
-    return [clause for clause in clauses if clause]
+    return " ".join(clause for clause in clauses if clause)
 
 
 def test_random_queries_give_the_results_of_an_unsharded_database(cluster, filled):
@@ -151,6 +162,7 @@ def test_random_queries_give_the_results_of_an_unsharded_database(cluster, fille
         "from Things limit 20, 10",
         "from Things filter Count = 3 limit 2, 4",
         "from Nothing",
+        "from Things order by custom(Name, 'Reversed') desc, Serial limit 5, 60",
         "from @all_docs where startsWith(id(), 'owners/') limit 1, 5",
         "from Things where id() in ('things/3', 'THINGS/20', 'owners/1', 'things/999', 'things/100')",
         "from Things where id() = 'things/3' include Owner",
@@ -182,4 +194,190 @@ def test_random_queries_give_the_results_of_an_unsharded_database(cluster, fille
     ],
 )
 def test_a_query_gives_the_result_of_an_unsharded_database(filled, text):
-    same(filled, text, QueryParameters={"vector": [1, 0.5, 0, -1]})
+    same(filled, text, QueryParameters=PARAMETERS)
+
+
+def ids_of(response):
+    return [result["@metadata"]["@id"] for result in response["Results"]]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "from Things where Count > 3 order by Price desc, Serial limit 3, 10",
+        "from Things order by Rare as long desc, Serial limit 5",
+        "from Things where Serial > 900 order by Name",
+        "from Things order by Mixed, Name as alphanumeric, id() select Name, Mixed",
+        "from index 'Things/Search' where Count < 4 order by Serial select Twice, Name",
+        "from index 'Things/Search' where Text = 'unique' order by Serial",
+    ],
+)
+def test_a_repeated_query_keeps_its_result_and_its_etag(filled, text):
+    """From its second run on, a plain query takes the fast path."""
+    assert len({same(filled, text)["ResultEtag"] for _ in range(4)}) == 1
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "Things",
+        "@all_docs",
+        "Things where Count > 2",
+        "Things order by Count",
+        "Things order by random('seed')",
+        "Things where search(Text, 'red')",
+    ],
+)
+def test_pages_with_ties_neither_overlap_nor_skip(cluster, filled, source):
+    whole = ids_of(filled.sharded.query(f"from {source}"))
+    pages = [
+        ids_of(filled.sharded.through(cluster.nodes[start % 3]).query(f"from {source}", Start=start, PageSize=23))
+        for start in range(0, 170, 23)
+    ]
+    assert [id for page in pages for id in page] == whole
+    assert sorted(whole) == sorted(ids_of(filled.plain.query(f"from {source}")))
+
+
+def test_options_of_the_url_and_lazy_queries(filled):
+    text = "from Things where Count = 3 order by Serial"
+    filled.same("GET", "/queries", ignored=OF_THE_MOMENT, query=text, start=2, pageSize=5, metadataOnly="true")
+    filled.same(
+        "GET",
+        "/queries",
+        ignored=OF_THE_MOMENT,
+        query="from index 'Things/ByTag' order by Serial, Tag",
+        debug="entries",
+    )
+    filled.same("GET", "/queries", query=text, debug="explain")
+    assert filled.sharded.query(f"{text} include timings()")["Timings"]["Timings"]["Match"]
+    inner = {"Url": f"/databases/{filled.sharded.name}/queries", "Method": "POST", "Content": {"Query": text}}
+    (lazy,) = filled.sharded.ask("POST", "/multi_get", {"Requests": [inner]})["Results"]
+    assert ids_of(lazy["Result"]) == ids_of(filled.plain.query(text))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "from index 'Missing'",
+        "from index 'Things/Search' where Price = 1",
+        "from Things as t select { Name: t.Absent.Name }",
+        "from Things order by custom(Name, 'Missing')",
+        "from index 'Things/Search' where moreLikeThis(id() = 'things/999')",
+        "from Things where",
+    ],
+)
+def test_a_wrong_query_has_the_error_of_an_unsharded_database(filled, text):
+    assert filled.same("POST", "/queries", {"Query": text})["Message"]
+
+
+def test_a_script_does_not_fail_for_a_match_after_the_page(filled):
+    function = "declare function f(t) { if (t.Serial > 4) throw new Error('late'); return true }"
+    assert len(same(filled, f"{function} from Things as t order by Serial filter f(t) limit 5")["Results"]) == 5
+
+
+def test_a_single_shard_refuses_to_load_null_for_a_foreign_document(filled):
+    shard = Db(filled.sharded.url, f"{filled.sharded.name}$0")
+    for clauses in ("load t.Owner as o select o.Name", "select { Name: load(t.Owner)?.Name }", "include t.Owner"):
+        for _ in range(3):  # also as a prepared query
+            with pytest.raises(Refused):
+                shard.query(f"from Things as t {clauses}")
+
+
+@pytest.mark.parametrize("format", ["json", "jsonl", "csv"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "from Things where Count > 2 order by Price, Serial",
+        "from Things as t order by Serial load t.Owner as o filter t.Count > 3 select o.Name, t.Mixed",
+        "from Things where Serial < 5 order by Serial select timeseries(from Heat)",
+        "from Things as t order by Serial select { Name: t.Serial < 9 ? t.Name : t.Absent.Name }",
+    ],
+)
+def test_a_stream_has_the_results_of_an_unsharded_database(filled, format, text):
+    expected, found = (database.send("POST", "/streams/queries", {"Query": text}, format=format) for database in filled)
+    assert found.status == expected.status
+    if format == "csv":
+        assert found.status >= 400 or found.body == expected.body
+    else:
+        lines = [[comparable(json.loads(line)) for line in reply.body.splitlines()] for reply in (expected, found)]
+        assert lines[1] == lines[0]
+
+
+def test_the_routes_of_the_explorer(filled):
+    text = "from Things where Count > 2 order by Serial"
+    filled.same("POST", "/queries/page", {"Query": text}, ignored=("IndexName", "IndexedDocuments"))
+    assert filled.same("POST", "/queries/page", {"Query": "from Things where New = 1"}) == {"NeedsIndex": True}
+    filled.same("POST", "/queries/values", {"Query": f"{text} select Count as Value"})
+    filled.same("POST", "/queries/preview", {"Query": f"{text} filter Price > 9 limit 3, 50"})
+    filled.same("POST", "/queries/check", {"Query": text})
+    patch = "from Things update { this.Name = load('owners/1').Name + load('owners/2').Name }"
+    filled.same("POST", "/queries/try", {"Query": patch}, id="things/20")
+    exports = [database.ask("GET", "/collections/export", name="Things") for database in filled]
+    assert sorted(ids_of(exports[1])) == sorted(ids_of(exports[0]))
+    tables = [database.send("GET", "/collections/export", name="Owners", format="csv").body for database in filled]
+    assert sorted(tables[1].splitlines()) == sorted(tables[0].splitlines())
+
+
+# ---------------------------------------------------------------- with databases of their own
+
+
+def test_a_write_to_any_shard_ends_the_caching_of_a_query(db):
+    ids = [db.id_in(shard) for shard in range(3)]
+    db.ask("POST", "/admin/revisions/config", {"Default": {"Disabled": False}})
+    vectors = [result["@change-vector"] for result in db.store({id: {"Count": 0} for id in ids})]
+    body = {"Query": "from Things where Count > 0 include revisions(Earlier)", "WaitForNonStaleResults": True}
+    for count, id in enumerate(ids, 1):
+        cached = {"If-None-Match": db.send("POST", "/queries", body).headers["ETag"]}
+        assert db.send("POST", "/queries", body, cached).status == 304
+        db.store({id: {"Count": 1, "Earlier": vectors[count % 3]}})
+        response = db.send("POST", "/queries", body, cached).json
+        assert response["TotalResults"] == len(response["RevisionIncludes"]) == count
+    assert len(db.ask("GET", "/indexes")["Results"]) == 1
+
+
+def test_random_queries_are_right_during_and_after_a_split(filled, db):
+    fill((db,))
+    pair = Pair(filled.plain, db)
+    generator = random.Random(SEED + 1)
+    with ThreadPoolExecutor(1) as threads:
+        split = threads.submit(db.reshard, "split", shard=1)
+        while not split.done():
+            same(pair, random_query(generator))
+        split.result()
+    for _ in range(20):
+        same(pair, random_query(generator))
+
+
+def test_a_long_stream_keeps_its_snapshots_and_can_be_cancelled(db):
+    count = 4_000
+    db.store({f"things/{number}": {"Serial": number, "Text": "x" * 4_000} for number in range(count)})
+    assert ids_of(db.query("from Things order by Serial limit 3500, 2")) == ["things/3500", "things/3501"]
+    url = f"{db.url}/databases/{db.name}/streams/queries?format=jsonl&query=from%20Things%20order%20by%20Serial"
+
+    def running():
+        return [part for parts in db.ask("GET", "/debug/queries/running").values() for part in parts]
+
+    with urlopen(url) as cancelled:
+        part = running()[-1]
+        assert db.send("POST", "/debug/queries/kill", indexName=part["IndexName"], id=part["QueryId"]).status == 204
+        with pytest.raises((IncompleteRead, ConnectionError)):
+            cancelled.read()
+    wait_until(lambda: not running())
+    with urlopen(url) as stream:
+        db.ask("DELETE", "/docs", id=f"things/{count - 1}")
+        db.reshard("split", shard=2)
+        assert [json.loads(line)["Item"]["Serial"] for line in stream.readlines()[1:]] == list(range(count))
+
+
+def test_a_query_names_the_shard_that_is_down(own_cluster):
+    db = own_cluster.create(3)
+    ids = [db.id_in(shard) for shard in range(3)]
+    db.store({id: {"Other": ids[2]} for id in ids})
+    own_cluster.nodes[2].kill()
+    by_id = f"from Things as t where id() = '{ids[1]}'"
+    assert ids_of(db.query(by_id)) == [ids[1]]
+    for text in ("from Things", "from Things order by Other", f"{by_id} select {{ Other: load(t.Other) }}"):
+        with pytest.raises(Refused, match=f"shard 2 of database '{db.name}' is unavailable"):
+            db.query(text)
+    own_cluster.nodes[2].start()
+    wait_until(lambda: len(db.query("from Things")["Results"]) == 3, ignore=(Refused,))

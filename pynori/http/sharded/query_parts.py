@@ -8,14 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing, suppress
 from functools import partial
 from typing import Any, NoReturn
 
 import msgspec
 
-from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, with_our_errors
+from pynori.cluster.model.sharding import Shard
+from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, Unavailable, with_our_errors
 from pynori.http.handlers import compare_exchange
 from pynori.orchestrator.queries.cursors import MEMBERS_CALL, OPEN_CALL, READ_CALL
 from pynori.orchestrator.queries.members import EXTENSIONS_CALL
@@ -24,7 +25,7 @@ from pynori.queries.json_text import encode
 from pynori.queries.plan.planner import Plan, plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.extensions import WantedExtensions
-from pynori.queries.service import PlannedQuery, parsed, plan_query
+from pynori.queries.service import PlannedQuery, parsed, plan_query, reads_cluster_state
 from pynori.queries.sharded.part import Batch, Members, Opening, Part, PartExecution, Shown
 from pynori.queries.sharded.totals import Shares, Totals
 from pynori.queries.values import Values
@@ -43,6 +44,15 @@ async def plan_without_index(server: Server, database: str, request: QueryReques
     find = compare_exchange.finder(server.state, database)
     values = Values(request.parameters, server.clock.now(), find, request.written, request.exact_numbers)
     return await gil.run(request.is_long, lambda: plan(parsed(request), request, values)), values
+
+
+def open_quickly(server: Server, request: QueryRequest, shard: Shard) -> Opening | None:
+    """Try the fast path on this node's instance of a shard, without a call."""
+    try:
+        opened = server.sharding.calls.find(shard.name, shard.group_id)
+    except Unavailable:
+        return None
+    return server.sharding.quick_parts.open(opened.database, opened.indexes, request)
 
 
 class QueryParts:
@@ -68,11 +78,27 @@ class QueryParts:
         if query_plan.requirements is not None:
             await opened.indexes.for_need(query_plan.requirements)
 
-    async def open(
-        self, opened: OpenDatabase, request_json: bytes, known: Shares, wants_ids: bool, new_index: int
-    ) -> Opening | Streamed:
+    def open(
+        self,
+        opened: OpenDatabase,
+        request_json: bytes,
+        known: Shares,
+        wants_ids: bool,
+        new_index: int,
+        may_be_quick: bool,
+    ) -> Opening | Awaitable[Opening | Streamed]:
+        """Open a part. If it stays open, its opening comes with its id and its lease."""
         request = decode_request(request_json)
-        planned = await self._plan(opened, request, NewIndex(new_index))
+        if may_be_quick and (
+            opening := self._server.sharding.quick_parts.open(opened.database, opened.indexes, request)
+        ):
+            return opening
+        return self._open_part(opened, request, known, wants_ids, NewIndex(new_index))
+
+    async def _open_part(
+        self, opened: OpenDatabase, request: QueryRequest, known: Shares, wants_ids: bool, new_index: NewIndex
+    ) -> Opening | Streamed:
+        planned = await self._plan(opened, request, new_index)
         instance = opened.shard.instance
         assert instance is not None
         instance.admit()  # it may have waited for its index
@@ -99,6 +125,9 @@ class QueryParts:
 
     async def _plan_now(self, opened: OpenDatabase, request: QueryRequest, creates_index: bool) -> PlannedQuery:
         server = self._server
+        raft_index = 0
+        if reads_cluster_state(request.text):  # only then, because reading the record copies it
+            raft_index = compare_exchange.versioner(server.state, opened.record)()
         return await plan_query(
             opened.database,
             opened.indexes,
@@ -106,7 +135,7 @@ class QueryParts:
             server.scripts,
             server.clock,
             compare_exchange.finder(server.state, opened.name),
-            compare_exchange.versioner(server.state, opened.record)(),
+            raft_index,
             opened.running_queries,
             creates_index,
         )

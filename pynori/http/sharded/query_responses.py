@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
+from functools import partial
 from itertools import islice
 
 from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded
@@ -13,7 +14,7 @@ from pynori.http.core.response import Answer, Response, StreamResponse, encode_j
 from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers.queries import NODE_FAILURE, log
 from pynori.http.sharded.orchestrator import Orchestrator
-from pynori.http.sharded.query_parts import plan_without_index
+from pynori.http.sharded.query_parts import open_quickly, plan_without_index
 from pynori.limits import QUERY_PIECES_SIZE_BYTES
 from pynori.orchestrator.queries.members import further_members, included_documents
 from pynori.orchestrator.queries.page import ShardedQuery
@@ -27,11 +28,11 @@ Pieces = AsyncGenerator[bytes, None]
 Results = AsyncIterator[list[bytes]]  # in batches, of which none is empty
 
 
-async def open_query(orchestrator: Orchestrator, request: QueryRequest, wants_ids: bool = False) -> ShardedQuery:
+async def open_query(orchestrator: Orchestrator, request: QueryRequest) -> ShardedQuery:
     """Open a query of documents on the shards. The caller must close it."""
     plan, values = await plan_without_index(orchestrator.request.server, orchestrator.map.name, request)
-    query = ShardedQuery(orchestrator.shards, orchestrator.map, request, plan, values, wants_ids)
-    await query.open()
+    query = ShardedQuery(orchestrator.shards, orchestrator.map, request, plan, values, wants_ids=False)
+    await query.open(partial(open_quickly, orchestrator.request.server, request))
     return query
 
 

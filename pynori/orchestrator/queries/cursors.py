@@ -40,20 +40,23 @@ class Cursor:
         self.shown: list[tuple[int, int]] = []  # as `Shown`, since the last call
         self.failure: Exception | None = None  # of the match after the outcomes
         self._shards = shards
-        self._shard = shard
+        self.shard = shard
         self._part_id = 0
         self._lease: Items | None = None  # the shard keeps its part until this stream is closed
 
     async def open(self, arguments: Sequence[Any]) -> None:
         send = self._shards.network.send
         self._instance, result = await self._shards.reach(
-            self._shard, lambda instance: send(instance, OPEN_CALL, arguments), writes=False
+            self.shard, lambda instance: send(instance, OPEN_CALL, arguments), writes=False
         )
         if type(result) is Streamed:
             self._lease = result.items
             self._part_id, result = result.value
-        self.opening = Opening(*result)
-        self._take(Batch(*self.opening.batch))
+        self.begin(Opening(*result))
+
+    def begin(self, opening: Opening) -> None:
+        self.opening = opening
+        self._take(Batch(*opening.batch))
 
     async def read(self, count: int) -> None:
         """Get up to `count` outcomes, or for 0 the next keys. A match that fails does so only when it is reached."""
@@ -86,7 +89,7 @@ class Cursor:
             )
         except Unavailable as error:
             raise ShardUnavailable(
-                f"{self._shard.title} has become unavailable during the query "
+                f"{self.shard.title} has become unavailable during the query "
                 f"(node {self._instance.node}: {error.message})"
             ) from error
 
@@ -123,10 +126,10 @@ class Merge:
             raise turns[0].failure
         matches: list[Match] = []
         for _ in range(min(count, len(turns))):
-            cursor = turns[0]
-            if not cursor.outcomes:
+            if not turns[0].outcomes:
                 break
-            matches.append((turns.popleft(), cursor.position, cursor.outcomes.popleft()))
+            cursor = turns.popleft()
+            matches.append((cursor, cursor.position, cursor.outcomes.popleft()))
             cursor.position += 1
         return matches
 

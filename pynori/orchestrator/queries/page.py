@@ -7,7 +7,7 @@ start and the end of the page, `distinct`, `filter_limit`, and the numbers of th
 from __future__ import annotations
 
 import sys
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from enum import IntEnum
 from typing import Any, Final
 
@@ -20,12 +20,22 @@ from pynori.orchestrator.shards import Shards, together
 from pynori.queries.plan.planner import Access, Plan
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
 from pynori.queries.results.execution import Distinct, Facts, etag_number
-from pynori.queries.sharded.part import GAP, KEYS_BATCH, REJECTED, has_members, is_paged_late, reads_other_shards
+from pynori.queries.sharded.part import (
+    GAP,
+    KEYS_BATCH,
+    REJECTED,
+    Opening,
+    has_members,
+    is_paged_late,
+    reads_other_shards,
+)
 from pynori.queries.sharded.totals import Shares, add_up, were_missed
 from pynori.queries.values import Values
 
 INDEX_CALL: Final = "query index"
 ROUNDS_MAX: Final = 8  # moreLikeThis() with a sorter and hybrid() needs 6, unless writes keep bringing new words
+
+OpenQuickly = Callable[[Shard], Opening | None]  # tries the fast path on this node's instance of a shard
 
 encode_request = msgspec.json.Encoder().encode
 
@@ -66,35 +76,44 @@ class ShardedQuery:
 
     # ---- opening
 
-    async def open(self) -> None:
+    async def open(self, open_quickly: OpenQuickly | None = None) -> None:
         """Find the matches on all shards. Raises ShardMoved, ShardUnavailable, and the errors of the query."""
         try:
             try:
-                await self._open_parts(NewIndex.REFUSE)
+                await self._open_parts(NewIndex.REFUSE, open_quickly)
             except IndexDoesNotExist:
                 if self.plan.requirements is None or not self.request.creates_index:
                     raise
                 await self.aclose()
                 await self.shards.call(self._map.all_shards()[0], INDEX_CALL, encode_request(self.request))
-                await self._open_parts(NewIndex.FOLLOW)
+                await self._open_parts(NewIndex.FOLLOW, None)
         except BaseException:
             await self.aclose()
             raise
         self.facts = self._first_facts()
 
-    async def _open_parts(self, new_index: NewIndex) -> None:
+    async def _open_parts(self, new_index: NewIndex, open_quickly: OpenQuickly | None) -> None:
         """Open the parts, and again for as long as they turn out to need further totals."""
         request_json = encode_request(self.request)
         known: Shares = {}
         for _ in range(ROUNDS_MAX):
             await self.aclose()
             self.cursors = [Cursor(self.shards, shard) for shard in self._needed_shards()]
-            arguments = (request_json, known, self._wants_ids, new_index)
-            await together(cursor.open(arguments) for cursor in self.cursors)
+            calls = []
+            for cursor in self.cursors:
+                is_here = self.shards.preferred_node(cursor.shard) == self.shards.network.node_tag
+                if is_here and open_quickly is not None and (opening := open_quickly(cursor.shard)):
+                    cursor.begin(opening)
+                    continue
+                may_be_quick = open_quickly is not None and not is_here
+                calls.append(cursor.open((request_json, known, self._wants_ids, new_index, may_be_quick)))
+            if calls:
+                await together(calls)
             totals = add_up(cursor.opening.shares for cursor in self.cursors)
             if not were_missed(totals, known):
                 return
             known = known | totals
+            open_quickly = None  # the fast path knows no totals
 
     def _needed_shards(self) -> Sequence[Shard]:
         """Return the shards whose documents the response depends on, and hence its etag."""

@@ -19,13 +19,13 @@ from pynori_core.index import Ordered
 
 from pynori.documents.database import Database
 from pynori.documents.neighbours import DeferredReads, Neighbours
-from pynori.documents.script_extensions import ANSWERS
+from pynori.documents.script_extensions import ANSWERS, Answers
 from pynori.limits import MIB, QUERY_ROWS_BATCH
 from pynori.queries.json_text import decode, encode
 from pynori.queries.match.candidates import RowCandidates, passed_rows
 from pynori.queries.match.loads import load_documents
 from pynori.queries.match.rows import Row
-from pynori.queries.plan.planner import Access, Page, Plan
+from pynori.queries.plan.planner import Access, Page
 from pynori.queries.request import PAGE_SIZE_MAX, ProjectionBehavior, QueryRequest
 from pynori.queries.results.execution import ROW_ERRORS, Execution
 from pynori.queries.results.extensions import WantedExtensions
@@ -107,10 +107,9 @@ def is_paged_late(query: Query) -> bool:
     return query.filter is not None or (query.select is not None and query.select.distinct)
 
 
-def is_eager(plan: Plan, request: QueryRequest) -> bool:
+def is_eager(query: Query, page: Page, request: QueryRequest) -> bool:
     """Return whether the shards send results unasked. Each match must give at most one, and none may fail."""
-    query = plan.query
-    if plan.page.skip > EAGER_SKIP_MAX or request.projection is not ProjectionBehavior.DEFAULT:
+    if page.skip > EAGER_SKIP_MAX or request.projection is not ProjectionBehavior.DEFAULT:
         return False
     return not (is_paged_late(query) or query.includes or query.loads or has_scripts(query) or request.reads_series)
 
@@ -126,7 +125,7 @@ class Part:
     def __init__(self, planned: PlannedQuery, neighbours: Neighbours, totals: Totals, wants_ids: bool) -> None:
         """wants_ids: the outcome of a match that passes the filter is its id, and nothing is projected."""
         plan = planned.plan
-        self._is_eager = is_eager(plan, planned.request) and not wants_ids
+        self._is_eager = is_eager(plan.query, plan.page, planned.request) and not wants_ids
         self._depth = depth_of(plan.page)
         own_ids = tuple(filter(neighbours.holds, plan.ids))
         planned.plan = replace(plan, page=Page(0, self._depth, plan.page.limited), ids=own_ids)
@@ -140,9 +139,11 @@ class Part:
 
     def open(self) -> tuple[Opening, PartExecution | None]:
         """Find the matches. Returns no execution if the opening has all that the page can need."""
-        answers = {topic: partial(self._answer, topic) for topic in ANSWERS} if self.may_block else ANSWERS
+        answers: Answers = {topic: partial(self._answer, topic) for topic in ANSWERS if self.may_block}
         open_documents = Database.wide_snapshot if self.may_block else Database.snapshot
-        execution = self.planned.begin(Stages(open_documents, self._new_indexed, self._new_execution, answers))
+        execution = self.planned.begin(
+            Stages(open_documents, self._new_indexed, self._new_execution, answers or ANSWERS)
+        )
         assert isinstance(execution, PartExecution)
         try:
             count = FIRST_KEYS_BATCH if is_paged_late(execution.query) else min(self._depth, KEYS_BATCH)

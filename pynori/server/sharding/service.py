@@ -17,6 +17,7 @@ from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.orchestrator.resharding import Resharding
 from pynori.orchestrator.shards import Shards
+from pynori.queries.sharded.quick import QuickParts
 from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand
@@ -51,6 +52,7 @@ class ShardingService(Service):
         self._databases = databases
         self._state = state
         self._clock = clock
+        self.quick_parts = QuickParts(clock)
         self._tasks = Tasks()
         self._driven: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding
         self._retired_at: dict[str, float] = {}  # by the id of the group
