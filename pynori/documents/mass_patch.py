@@ -18,7 +18,7 @@ from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, Stored
 from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, NOT_MODIFIED, PATCHED, PatchResult, PatchScript, patch_realm
 from pynori.documents.script_reads import ScriptReads
 from pynori.documents.view import PreparedView, key
-from pynori.errors import JavaScriptError
+from pynori.errors import JavaScriptError, WrongShard
 from pynori.js.bridge import NewIds, call_all, document_input
 from pynori.js.many import PlainCalls
 from pynori.limits import PREPARE_GROUP_SIZE_BYTES_MAX, SCRIPT_MANY_PAUSE_BATCHES, SCRIPT_SHORT_CALLS_MAX
@@ -80,7 +80,10 @@ class MassPatch:
             self._pause -= 1
             return PatchedPart(ids[: len(documents)])
         existing, texts = tuple(filter(None, documents)), list[bytes]()
-        batch = self._batch(view, existing, texts)
+        try:
+            batch = self._batch(view, existing, texts)
+        except WrongShard:  # only `prepare.py` reads the documents of other shards
+            batch = None
         if batch is None:
             self._pause = SCRIPT_MANY_PAUSE_BATCHES
         elif len(texts) < len(existing):

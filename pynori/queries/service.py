@@ -53,6 +53,7 @@ if TYPE_CHECKING:
     from pynori.queries.match.found import Found
     from pynori.queries.plan.planner import Page
     from pynori.queries.results.highlights import Highlightings
+    from pynori.queries.results.series import RunElsewhere
 
 # Calls in RQL and in scripts that give another result each time, or each day.
 _VARIES_EACH_TIME: Final = re.compile(
@@ -77,6 +78,7 @@ class Stages(NamedTuple):
     indexed: Callable[..., IndexedQuery] = IndexedQuery
     execution: Callable[..., Execution] = Execution
     answers: Answers = ANSWERS  # to questions about the extensions of documents
+    series_elsewhere: RunElsewhere | None = None
 
 
 WHOLE_QUERY: Final = Stages()
@@ -255,7 +257,7 @@ class PlannedQuery:
         facts = Facts(running_query.index_name, self._database.options.node_tag, self.result_etag)
         facts.is_stale = view is not None and view.is_stale
         if projector is None and request.reads_series:
-            projector = self._series_projector(scripts, sources, facts)
+            projector = self._series_projector(scripts, sources, facts, stages)
         filter = None if query.filter is None else Filter(query, self.values, scripts)
         return stages.execution(
             self.plan,
@@ -300,11 +302,14 @@ class PlannedQuery:
         except NotNative:
             return projector
 
-    def _series_projector(self, scripts: QueryScripts, sources: Sources, facts: Facts) -> Projector | None:
+    def _series_projector(
+        self, scripts: QueryScripts, sources: Sources, facts: Facts, stages: Stages
+    ) -> Projector | None:
         """Let scripts call the declared time series; returns the projector when `select` has some."""
         from pynori.queries.results.series import SeriesFields, SeriesFunctions, SeriesLayout  # slow to import
 
-        functions = SeriesFunctions(self.plan.query, self.values, self._database.series_configuration)
+        configuration = self._database.series_configuration
+        functions = SeriesFunctions(self.plan.query, self.values, configuration, stages.series_elsewhere)
         scripts.answers = {**scripts.answers, "seriesQuery": functions.for_script}
         if not functions.are_selected:
             return None

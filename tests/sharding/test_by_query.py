@@ -43,7 +43,7 @@ def test_an_operation_reports_its_error(db):
     db.store({f"things/{number}": {"Count": number} for number in range(9)})
     for text, message in (
         ("from Things update { throw new Error('no way') }", "no way"),
-        ("from Things group by Count select count() update { }", "Cannot execute bulk operation"),
+        ("from Things group by Count update { }", "Cannot execute bulk operation"),
         ("from index 'Missing' update { }", "Missing"),
     ):
         started = start(db, "PATCH", text)

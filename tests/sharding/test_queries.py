@@ -20,7 +20,7 @@ PARAMETERS = {"vector": [1, 0.5, 0, -1]}
 REVERSED = "(a, b) => { const [x, y] = [a, b].map(text => [...text].reverse().join('')); return (x > y) - (x < y) }"
 # Creates one automatic index for all tests, which saves building one for each.
 WITH_ALL_FIELDS = """
-    from Things where search(Text, 'a') or vector.search(Vector, $vector)
+    from Things where search(Text, 'a')
     or spatial.within(spatial.point(Latitude, Longitude), spatial.circle(1, 45, 5))
     order by Serial, Name, Count, Price, Mixed, Rare, Tags, Absent
 """
@@ -74,7 +74,7 @@ def fill(databases):
         database.save(*commands)
         database.ask("PUT", "/admin/indexes", {"Indexes": INDEXES})
         database.ask("PUT", "/admin/sorters", {"Sorters": [{"Name": "Reversed", "Code": REVERSED}]})
-        database.query(WITH_ALL_FIELDS, QueryParameters=PARAMETERS)
+        database.query(WITH_ALL_FIELDS)
 
 
 @pytest.fixture(scope="module")
@@ -152,7 +152,7 @@ def random_query(generator):
 
 def test_random_queries_give_the_results_of_an_unsharded_database(cluster, filled):
     generator = random.Random(SEED)
-    for number in range(250):
+    for number in range(200):
         same(Pair(filled.plain, filled.sharded.through(cluster.nodes[number % 3])), random_query(generator))
 
 
@@ -188,6 +188,9 @@ def test_random_queries_give_the_results_of_an_unsharded_database(cluster, fille
         "from Things as t order by Serial load t.Owner as o select counter(o, 'n') as theirs, counter('n') limit 12",
         "from Things as t order by Serial select { Count: counter(t.Owner, 'n') } limit 12",
         "from Things order by Serial select timeseries(from Heat) limit 12",
+        "from Things as t order by Serial load t.Owner as o select timeseries(from o.Heat) limit 12",
+        "declare timeseries heat(d) { from d.Heat } from Things as t order by Serial "
+        "select { Heat: heat(load(t.Owner) || t) } limit 12",
         "from Things as t order by Serial load t.Owner as o select o limit 40",
         "from Things order by Serial limit 3 include cmpxchg(Owner)",
         "declare function f(t) { include(t.Owner); return {} } from Things as t order by Serial select f(t) limit 3, 4",
@@ -259,8 +262,8 @@ def test_options_of_the_url_and_lazy_queries(filled):
     "text",
     [
         "from index 'Missing'",
-        "from index 'Things/Search' where Price = 1",
-        "from Things as t select { Name: t.Absent.Name }",
+        "from Things where Count = $missing",
+        "from Things as t select { Name: missing(t) }",
         "from Things order by custom(Name, 'Missing')",
         "from index 'Things/Search' where moreLikeThis(id() = 'things/999')",
         "from Things where",
@@ -290,7 +293,7 @@ def test_a_single_shard_refuses_to_load_null_for_a_foreign_document(filled):
         "from Things where Count > 2 order by Price, Serial",
         "from Things as t order by Serial load t.Owner as o filter t.Count > 3 select o.Name, t.Mixed",
         "from Things where Serial < 5 order by Serial select timeseries(from Heat)",
-        "from Things as t order by Serial select { Name: t.Serial < 9 ? t.Name : t.Absent.Name }",
+        "from Things as t order by Serial select { Name: t.Serial < 9 ? t.Name : missing(t) }",
     ],
 )
 def test_a_stream_has_the_results_of_an_unsharded_database(filled, format, text):

@@ -11,7 +11,7 @@ import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import msgspec
 
@@ -20,8 +20,9 @@ from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, 
 from pynori.http.handlers import compare_exchange
 from pynori.orchestrator.queries.cursors import MEMBERS_CALL, OPEN_CALL, READ_CALL
 from pynori.orchestrator.queries.members import EXTENSIONS_CALL
-from pynori.orchestrator.queries.page import INDEX_CALL, NewIndex
-from pynori.queries.json_text import encode
+from pynori.orchestrator.queries.page import INDEX_CALL, NewIndex, encode_request
+from pynori.orchestrator.shards import Shards
+from pynori.queries.json_text import decode, encode
 from pynori.queries.plan.planner import Plan, plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.extensions import WantedExtensions
@@ -35,6 +36,11 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
+
+if TYPE_CHECKING:
+    from pynori.queries.results.series_query import SeriesResult
+
+SERIES_CALL: Final = "query series"
 
 decode_request = msgspec.json.Decoder(QueryRequest).decode
 
@@ -71,6 +77,7 @@ class QueryParts:
         calls.register(MEMBERS_CALL, self.members, Needs.OPEN)
         calls.register(INDEX_CALL, self.create_index)
         calls.register(EXTENSIONS_CALL, self.read_extensions)
+        calls.register(SERIES_CALL, self.read_series)
 
     async def create_index(self, opened: OpenDatabase, request_json: bytes) -> None:
         """Define the automatic index of a query for all shards, so that they do not each choose their own."""
@@ -102,7 +109,8 @@ class QueryParts:
         instance = opened.shard.instance
         assert instance is not None
         instance.admit()  # it may have waited for its index
-        part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids)
+        call_for_series = partial(_call_for_series, instance.shards, request)
+        part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, call_for_series)
         threads = self._server.query_threads
         if part.may_block or request.is_long or opened.database.cold_reads.are_likely:
             opening, execution = await threads.run(part.open, planned.job)
@@ -172,6 +180,24 @@ class QueryParts:
 
         return await self._server.query_threads.run(read, Job(opened.database.id))
 
+    async def read_series(
+        self, opened: OpenDatabase, request_json: bytes, key: str | int, id: str, bound_json: bytes
+    ) -> SeriesResult:
+        """Run one time-series query of a query whose match is in another shard."""
+        from pynori.queries.results.series import SeriesFunctions  # slow to import
+
+        query_plan, values = await plan_without_index(self._server, opened.name, decode_request(request_json))
+        database = opened.database
+        functions = SeriesFunctions(query_plan.query, values, database.series_configuration)
+
+        @with_our_errors
+        def read() -> SeriesResult:
+            with closing(database.wide_snapshot()) as snapshot:
+                return functions.run_by_key(snapshot, key, id, decode(bound_json))
+
+        # The query threads may all be waiting for calls like this one.
+        return await asyncio.to_thread(read)
+
     def _find(self, id: int) -> tuple[Job, PartExecution]:
         if id not in self._open:
             raise DatabaseClosed("the connection on which the query began has ended")
@@ -182,6 +208,16 @@ class QueryParts:
             job, execution = self._open.pop(id)
             job.cancel(OperationCanceled("the query was cancelled because its client disconnected"))
             execution.close()
+
+
+async def _call_for_series(
+    shards: Shards, request: QueryRequest, owner_id: str, key: str | int, id: str, bound_json: bytes
+) -> SeriesResult:
+    from pynori.queries.results.series_query import SeriesResult
+
+    arguments = (encode_request(request), key, id, bound_json)
+    result = await shards.retrying(lambda: shards.call(shards.map.shard_of(owner_id), SERIES_CALL, *arguments))
+    return msgspec.convert(result, SeriesResult)
 
 
 class _Lease(AsyncIterator[NoReturn]):

@@ -120,8 +120,6 @@ class ShardedQuery:
         plan = self.plan
         if plan.access is not Access.IDS or not plan.ids or plan.query.includes or reads_other_shards(plan.query):
             return self._map.all_shards()
-        if self.request.reads_series:
-            return self._map.all_shards()
         return list({shard.number: shard for shard in map(self._map.shard_of, plan.ids)}.values())
 
     def _first_facts(self) -> Facts:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
@@ -34,11 +34,18 @@ from pynori.rql.ast import (
 ID: Final = ("@metadata", "@id")
 UNNAMED: Final = "__timeSeriesQueryFunction"  # with a number, the name of a result that has none
 
+SeriesKey = str | int  # of a time-series query: the name of a declared one, or the position of one in `select`
+# Takes the id of a series' document and the arguments of `run_by_key`. Returns None if this shard has that document.
+RunElsewhere = Callable[[str, SeriesKey, str, Mapping[str, Any]], SeriesResult | None]
+
 
 class SeriesFunctions:
     """The time-series queries of one query. Raises InvalidQuery."""
 
-    def __init__(self, query: Query, values: Values, configuration: Configuration) -> None:
+    def __init__(
+        self, query: Query, values: Values, configuration: Configuration, elsewhere: RunElsewhere | None = None
+    ) -> None:
+        self._elsewhere = elsewhere
         self._query = query
         self._values = values
         self._declared = {
@@ -64,10 +71,19 @@ class SeriesFunctions:
         """Run a declared one for a document."""
         if name not in self._declared:
             raise InvalidQuery(f"the query declares no time series {name}()")
-        parameters, query = self._declared[name]
+        parameters, _ = self._declared[name]
         if len(arguments) != len(parameters):
             raise InvalidQuery(f"{name}() takes {len(parameters)} arguments, got {len(arguments)}")
-        return query.run(snapshot, id, dict(zip(parameters, arguments, strict=True)))
+        return self.run_by_key(snapshot, name, id, dict(zip(parameters, arguments, strict=True)))
+
+    def run_by_key(self, snapshot: DocumentSnapshot, key: SeriesKey, id: str, bound: Mapping[str, Any]) -> SeriesResult:
+        """Run one of the queries as `SeriesQuery.run` does, on the shard that has its series."""
+        query = self._declared[key][1] if isinstance(key, str) else self._inline[key]
+        if self._elsewhere is not None:
+            result = self._elsewhere(query.owner_id(snapshot, id, bound), key, id, bound)
+            if result is not None:
+                return result
+        return query.run(snapshot, id, bound)
 
     def for_script(self, snapshot: DocumentSnapshot, name: str, arguments: list[Any]) -> msgspec.Raw:
         """A query that names no document means the first argument."""
@@ -81,7 +97,7 @@ class SeriesFunctions:
         if self._query.source.alias is not None:
             documents[self._query.source.alias] = document
         if not isinstance(node, Call):
-            return self._inline[node.position].run(row.snapshot, row.id, documents)
+            return self.run_by_key(row.snapshot, node.position, row.id, documents)
 
         def argument(given: Expression) -> Any:
             if isinstance(given, Path) and not given.quoted:

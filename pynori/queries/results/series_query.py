@@ -102,6 +102,10 @@ class SeriesQuery:
             )
         return SeriesResult(entry_count, b"[%b]" % items, names)
 
+    def owner_id(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> str:
+        """Return the id of the document whose series `run` reads."""
+        return self._source(snapshot, id, bound).id
+
     def _levels_above(self, rollup: Series, collection: str) -> Levels:
         """Return the levels of the raw series to which a rollup belongs, for a query that names the rollup."""
         raw = msgspec.structs.replace(rollup, name=rollup.name.partition(ROLLUP_SEPARATOR)[0])

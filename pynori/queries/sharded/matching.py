@@ -202,6 +202,10 @@ class ShardOrderer(Orderer):
         self._columns.append(column)
         return column
 
+    def _coded(self, matches: Matches, field: int | None, highest: bool) -> tuple[list[Scalar], Sequence[int]]:
+        """A shard without matches adds no null to the values, even if it lacks the field."""
+        return super()._coded(matches, field, highest) if len(matches) else ([], [])
+
     def _ranks_by_sorter(self, name: str, values: list[Scalar]) -> list[float]:
         """Rank the values among those of all shards. One that is newer than these comes between its neighbours."""
         gathered = self._totals.gather(f"sorted {len(self._columns)}", list(values)) or []

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import accumulate, islice
@@ -32,13 +32,18 @@ from pynori.queries.results.extensions import WantedExtensions
 from pynori.queries.service import PlannedQuery, Stages
 from pynori.queries.sharded.matching import ShardQuery
 from pynori.queries.sharded.totals import Shares, Totals
-from pynori.rql.ast import Query, is_call, walk
+from pynori.rql.ast import Query, has_series_queries, is_call, walk
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.queries.match.found import Found
+    from pynori.queries.results.series import SeriesKey
+    from pynori.queries.results.series_query import SeriesResult
+
+    # Runs a time-series query on the shard of a document. It takes what `RunElsewhere` does, with JSON for the last.
+    CallForSeries = Callable[[str, SeriesKey, str, bytes], Coroutine[Any, Any, SeriesResult]]
 
 KEYS_BATCH: Final = 1_024  # sort keys in one call
 FIRST_KEYS_BATCH: Final = 128  # where a filter or `distinct` leaves open how many are needed
@@ -94,7 +99,7 @@ def has_members(query: Query, request: QueryRequest) -> bool:
 
 def reads_other_shards(query: Query) -> bool:
     """Return whether the part of a query may have to wait for other shards, which only a thread can."""
-    if query.loads or has_scripts(query):
+    if query.loads or has_scripts(query) or has_series_queries(query):
         return True
     roots = [field.expression for field in query.select.fields] if query.select is not None else []
     roots += [] if query.where is None else [query.where]
@@ -122,8 +127,16 @@ def depth_of(page: Page) -> int:
 class Part:
     """One shard's part of a query. Create it on the event loop. Its methods block, and one runs at a time."""
 
-    def __init__(self, planned: PlannedQuery, neighbours: Neighbours, totals: Totals, wants_ids: bool) -> None:
+    def __init__(
+        self,
+        planned: PlannedQuery,
+        neighbours: Neighbours,
+        totals: Totals,
+        wants_ids: bool,
+        call_for_series: CallForSeries,
+    ) -> None:
         """wants_ids: the outcome of a match that passes the filter is its id, and nothing is projected."""
+        self._call_for_series = call_for_series
         plan = planned.plan
         self._is_eager = is_eager(plan.query, plan.page, planned.request) and not wants_ids
         self._depth = depth_of(plan.page)
@@ -142,7 +155,7 @@ class Part:
         answers: Answers = {topic: partial(self._answer, topic) for topic in ANSWERS if self.may_block}
         open_documents = Database.wide_snapshot if self.may_block else Database.snapshot
         execution = self.planned.begin(
-            Stages(open_documents, self._new_indexed, self._new_execution, answers or ANSWERS)
+            Stages(open_documents, self._new_indexed, self._new_execution, answers or ANSWERS, self._run_series)
         )
         assert isinstance(execution, PartExecution)
         try:
@@ -205,6 +218,12 @@ class Part:
         if self._neighbours.holds(id):
             return ANSWERS[topic](snapshot, id, *values)
         return decode(self._wait_for(self._neighbours.ask(id, encode((topic, id, *values)).decode())))
+
+    def _run_series(self, owner_id: str, key: SeriesKey, id: str, bound: Mapping[str, Any]) -> SeriesResult | None:
+        if not owner_id or self._neighbours.holds(owner_id):
+            return None
+        result: SeriesResult = self._wait_for(self._call_for_series(owner_id, key, id, encode(bound)))
+        return result
 
     def _wait_for(self, work: Coroutine[Any, Any, Any]) -> Any:
         return self.planned.job.wait_for(asyncio.run_coroutine_threadsafe(work, self._loop))
