@@ -53,9 +53,9 @@ class Settings:
     probe_period_ms: int = limits.SWIM_PERIOD_MS
     trust_power_cuts: bool = True
     rotate_after_seconds: int = 5
+    default_shard_count: int = 0
     rehab_after_seconds: int = 60
     replace_after_seconds: int = 900
-    default_shard_count: int = 0
     compare_exchange_expiry_seconds: int = 60
     parent_process_id: int | None = None
     query_timeout_seconds: int = limits.QUERY_TIME_MS_DEFAULT // 1_000

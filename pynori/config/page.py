@@ -232,6 +232,13 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("COMPARE_EXCHANGE_KEY_SIZE_BYTES_MAX", "the key of a compare-exchange value", "Use a shorter key."),
         Limit("COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX", "a compare-exchange value", "Keep the data in a document."),
     ),
+    "Sharded databases": (
+        Limit("DATABASE_SHARDS_MAX", "shards of one database", "Use fewer, larger shards."),
+        Limit(
+            "SHARD_LOCK_WAIT_MS_MAX", "the wait for a document that a batch has locked", "Start the node that is named."
+        ),
+        Limit("SCRIPT_FETCHES_MAX", "a chain of loads from other shards in one patch", "Split the script."),
+    ),
     "Import and command line": (
         Limit("IMPORT_ROW_SIZE_BYTES_MAX", "a row of `pynori import`", "Split the row."),
         Limit("IMPORT_ROW_LINES_MAX", "lines of one CSV row", "Close the quote that opens in the row."),

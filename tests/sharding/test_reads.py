@@ -139,3 +139,26 @@ def test_documents_of_several_shards_are_reverted_together(db):
     db.ask("POST", "/revisions/revert/docs", {"IdToChangeVector": vectors})
     assert [db.load(id)["Count"] for id in ids] == [1, 1, 1]
     assert db.ask("DELETE", "/admin/revisions", {"DocumentIds": ids}) == {"TotalDeletes": 9}
+
+
+def test_operations_on_revisions_and_schemas_cover_all_shards(pair):
+    def finished(path, body, ignored=()):
+        expected, found = (stable(database.finish(database.ask("POST", path, body)), ignored) for database in pair)
+        assert found == expected
+        return found
+
+    ids = [f"things/{number}" for number in range(12)]
+    for database in pair:
+        database.ask("POST", "/admin/revisions/config", {"Default": {"Disabled": False}})
+        database.store({id: {"Count": 1} for id in ids})
+    moment = pair.sharded.store({"mark/1": {}}, "Marks")[0]["@last-modified"]
+    pair.store({id: {"Count": "two"} for id in ids[:9]})
+
+    schema = json.dumps({"properties": {"Count": {"type": "integer"}}})
+    order = {"Collection": "Things", "SchemaDefinition": schema}
+    assert finished("/schema-validation/validate", order, ["LastEtag"])["ErrorCount"] == 9
+    assert finished("/revisions/revert", {"Time": moment, "Collections": ["Things"]})["RevertedDocuments"] == 9
+    assert [pair.sharded.load(id)["Count"] for id in ids] == [1] * 12
+    for database in pair:
+        database.ask("POST", "/admin/revisions/config", {"Default": {"MinimumRevisionsToKeep": 1}})
+    assert finished("/admin/revisions/config/enforce", {"Collections": ["Things"]})["RemovedRevisions"] == 18

@@ -12,7 +12,7 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from tests.studio.administering import fill, main, menu, node_row, row
-from tests.studio.conftest import check_accessibility, click, confirm, press
+from tests.studio.conftest import check_accessibility, click, confirm, press, visit
 from tests.studio.operator_session import TAGS, Nodes, until
 from tests.system.scenarios.scenario import Scenario
 
@@ -234,3 +234,22 @@ def test_everyday_jobs(page: Page, cluster: Scenario, database: str, outsider: s
     keys.use("button", "Add node", page.get_by_role("dialog"))
     expect(row(page, outsider)).to_contain_text("member")
     assert keys.uses == 3
+
+
+def test_sharding_a_database(page: Page, cluster: Scenario, database: str) -> None:
+    visit(page, cluster.url(1), "databases/group", database=database)
+    press(page, "Shard the database")
+    page.get_by_label("Number of shards").fill("2")
+    confirm(page, "Start")
+    expect(row(page, "Shard 1")).to_contain_text("524,288 to 1,048,575")
+    expect(row(page, "Shard 0")).to_contain_text("serving", timeout=30_000)
+    check_accessibility(page)
+
+    press(row(page, "Shard 1"), "Split")
+    confirm(page, "Split")
+    expect(row(page, "Shard 3")).to_contain_text("serving", timeout=30_000)
+    click(page, "Shard 3")
+    expect(node_row(page, "A").or_(node_row(page, "B")).first).to_contain_text("member")
+
+    visit(page, cluster.url(3), "databases/documents", database=database)
+    expect(row(page, "users/1")).to_contain_text("Ada")

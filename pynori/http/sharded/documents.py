@@ -7,14 +7,12 @@ from typing import Any
 
 from pynori.http.core.response import Reply
 from pynori.http.handlers.documents import posted_ids
-from pynori.http.sharded import attachments, listings, loads, revisions
+from pynori.http.sharded import attachments, listings, loads, operations, revisions
 from pynori.http.sharded.orchestrator import Orchestrator
-from pynori.http.sharded.rules import Rules, by_id, each, own, refused, summed
+from pynori.http.sharded.rules import Rules, by_id, each, own, summed
 from pynori.http.sharded.writes import to_first_document
 from pynori.server.server import Server
 from pynori.text.filters import lower
-
-_NOT_YET = refused("does not support this request")
 
 
 def get(orchestrator: Orchestrator) -> Reply:
@@ -41,6 +39,7 @@ def collection_statistics(parts: Sequence[Any]) -> Any:
 
 
 def register(server: Server) -> None:
+    operations.register(server)
     server.sharding.calls.register(listings.CALL, listings.serve)
     server.sharding.calls.register(loads.REVISIONS_CALL, loads.serve_revisions)
     server.sharding.calls.register(revisions.REVERT_CALL, revisions.serve_revert)
@@ -49,7 +48,7 @@ def register(server: Server) -> None:
 
 RULES: Rules = {
     "DELETE /admin/revisions": own(revisions.delete, "by id"),
-    "POST /admin/revisions/config/enforce": _NOT_YET,
+    "POST /admin/revisions/config/enforce": own(operations.enforce, "each shard"),
     "GET /attachments": by_id("id"),
     "POST /attachments": by_id("id"),
     "POST /attachments/bulk": own(attachments.get_many, "by id"),
@@ -70,9 +69,9 @@ RULES: Rules = {
     "GET /revisions/bin": own(listings.revisions_bin, "each shard"),
     "GET /revisions/count": by_id("id"),
     "GET /revisions/resolved": own(listings.resolved_revisions, "each shard"),
-    "POST /revisions/revert": _NOT_YET,
+    "POST /revisions/revert": own(operations.revert, "each shard"),
     "POST /revisions/revert/docs": own(revisions.revert_documents, "by id"),
-    "POST /schema-validation/validate": _NOT_YET,
+    "POST /schema-validation/validate": own(operations.validate, "each shard"),
     "GET /streams/docs": own(listings.stream, "each shard"),
     "GET /streams/timeseries": by_id("docid"),
     "GET /timeseries": by_id("docid"),

@@ -65,7 +65,7 @@ function Balancing({ onClose }: { onClose: () => void }) {
 /** Shows a table with a row for each database, a column for each node, and the node's role in each cell. */
 function Groups({ cluster }: { cluster: Topology }) {
   const [isBalancing, setBalancing] = useState(false);
-  const answer = useAnswer<{ Databases: GroupInfo[] }>({ path: "databases" }, POLL_MS);
+  const answer = useAnswer<{ Databases: GroupInfo[] }>({ path: "databases?shards=true" }, POLL_MS);
   const tags = Object.keys(cluster.Topology.AllNodes).toSorted();
   function cell(database: GroupInfo, tag: string) {
     const role = nodesOf(database).find((node) => node.NodeTag === tag)?.role;

@@ -14,6 +14,7 @@ import type { Task } from "../tasks/kinds";
 import { Decisions } from "./Decisions";
 import { GroupGraph } from "./GroupGraph";
 import { type GroupInfo, type GroupNode, nodesOf } from "./groups";
+import { Divide, Shards } from "./Shards";
 import { type Instance, NodeLink, useTopology } from "./topology";
 import { plainReason } from "./wording";
 
@@ -324,9 +325,11 @@ export function Group({ database }: { database: string }) {
     .filter((tag) => group && !(tag in group.NodesTopology.Status))
     .toSorted();
   const isDown = (tag: string) => cluster?.Status[tag]?.Connected === false;
+  if (group?.IsSharded) return <Shards database={database} />;
   return (
     <>
       <Heading title="Group" note="The nodes that hold this database. Clients prefer the first member.">
+        {group && !database.includes("$") && <Divide database={database} label="Shard the database" />}
         {free.length > 0 && (
           <Action
             label="Add node"

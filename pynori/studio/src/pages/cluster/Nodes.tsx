@@ -232,7 +232,8 @@ function Verdict({ cluster: { Leader: leader, Quorum: quorum }, members }: { clu
 /** Shows the state of the cluster, and its nodes as a table and as a graph. */
 export function Nodes({ cluster }: { cluster: Topology }) {
   const { Topology: topology, Status: status, Leader: leader } = cluster;
-  const groups = useAnswer<{ Databases: GroupInfo[] }>({ path: "databases" }, 2 * POLL_MS).value?.Databases ?? [];
+  const groups =
+    useAnswer<{ Databases: GroupInfo[] }>({ path: "databases?shards=true" }, 2 * POLL_MS).value?.Databases ?? [];
   const machines = useAnswer<{ Nodes: Machine[] }>(
     may("operator") ? { path: "admin/monitoring/history?seconds=0" } : undefined,
     2 * POLL_MS,

@@ -16,6 +16,7 @@ export type GroupNode = Placed & { role: "Member" | "Promotable" | "Rehab" };
 export interface GroupInfo {
   Name: string;
   IsEncrypted: boolean;
+  IsSharded?: boolean;
   NodesTopology: Record<"Members" | "Promotables" | "Rehabs", Placed[]> & {
     Status: Record<string, { LastStatus: string; LastError?: string }>;
     PriorityOrder?: string[];

@@ -46,14 +46,16 @@ function unused(name: string, taken: string[]): string {
 }
 
 /** Builds the request that creates a database. Ticked checkboxes named "node TAG" choose its nodes. */
-function creation({ name, copies = "1", ...rest }: Values): Call {
+function creation({ name, copies = "1", shards = "", ...rest }: Values): Call {
   const Members = Object.keys(rest)
     .filter((field) => field.startsWith("node ") && rest[field])
     .map((field) => field.slice(5));
+  const Topology = Members.length ? { Members } : undefined;
+  const Shards = Object.fromEntries(Array.from({ length: Number(shards) }, (_, number) => [number, Topology ?? {}]));
   return {
     method: "PUT",
     path: pathOf("admin/databases", { name: name.trim(), replicationFactor: Members.length || copies }),
-    body: { DatabaseName: name.trim(), Topology: Members.length ? { Members } : undefined },
+    body: { DatabaseName: name.trim(), Topology, Sharding: shards ? { Shards } : undefined },
   };
 }
 
@@ -77,6 +79,12 @@ export function CreateDatabase() {
             value: `${Math.min(3, nodes.length)}`,
             options: nodes.map((_, index) => `${index + 1}`),
             hint: "So many nodes keep the database. The cluster chooses them, unless you do below.",
+          },
+          {
+            name: "shards",
+            label: "Shards",
+            options: [["", "None"], ...[1, 2, 4].map((factor) => `${factor * nodes.length}`)],
+            hint: "Only a database that outgrows one machine needs shards.",
           },
           ...nodes.map((tag) => ({ name: `node ${tag}`, label: `On node ${tag}`, type: "checkbox" })),
         ];

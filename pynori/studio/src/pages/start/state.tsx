@@ -6,7 +6,8 @@ import type { Database } from "../../server";
 import { credential, isTenant } from "../../session";
 
 /** Tells whether this node serves a database. An embedded database reports no state, and is always served. */
-export const isServed = ({ State = "online" }: Database) => ["online", "idle"].includes(State.toLowerCase());
+export const isServed = ({ State = "online" }: Database) =>
+  ["online", "partly online", "idle"].includes(State.toLowerCase());
 
 export const isRemote = (database: Database) => database.State.includes("not on this node");
 
