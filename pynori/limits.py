@@ -579,6 +579,9 @@ DATABASE_NAME_SIZE_MAX: Final = 128  # characters; the name is also the name of 
 DATABASES_MAX: Final = 10_000  # each shard counts as one
 DATABASE_SHARDS_MAX: Final = 1_024  # of one sharded database
 SHARD_MOVE_WAIT_MS_MAX: Final = 30_000  # for which a request waits while the shard that it needs is being replaced
+SHARD_MERGE_ROWS_MAX: Final = 500_000  # partial groups, or terms of facets, that one query takes from all shards
+SHARD_MERGE_SIZE_BYTES_MAX: Final = 64 * MIB  # of those rows
+SHARD_MERGE_CACHE_SIZE_BYTES: Final = 256 * MIB  # of the merged groups that a node keeps for later queries
 SHARD_LOCK_WAIT_MS_MAX: Final = 15_000  # for which a write waits while a batch over several shards locks its document
 
 # ---- the cluster's state

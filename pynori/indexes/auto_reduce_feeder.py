@@ -43,6 +43,11 @@ class GroupFeeder:
         assert self._groups is not None, "start comes first"
         self._groups.delete(id)
 
+    def put_rows(self, id: str, rows: Sequence[tuple[bytes, bytes]]) -> None:
+        """Put rows, each with its key, that no map of this feeder has made."""
+        assert self._groups is not None, "start comes first"
+        self._groups.put(id, rows)
+
 
 class AutoReduceFeeder(GroupFeeder):
     """Feeds an automatic index with a grouping, natively from the document to the sums."""
@@ -51,7 +56,9 @@ class AutoReduceFeeder(GroupFeeder):
     reads_values = False
     references: References | None = None
 
-    def __init__(self, definition: AutoIndexDefinition) -> None:
+    def __init__(self, definition: AutoIndexDefinition, takes_parts: bool = False) -> None:
+        """takes_parts: a row may stand for many documents."""
+        self._takes_parts = takes_parts
         everything = definition.collection.lower() == ALL_DOCUMENTS
         self.collections: tuple[str, ...] | None = None if everything else (definition.collection,)
         self._keys = [group.path for group in definition.group_by]
@@ -79,7 +86,7 @@ class AutoReduceFeeder(GroupFeeder):
         self._entries: EntryWriter | None = None
 
     def start(self, writer: IndexWriter) -> None:
-        self._groups = ReduceStore(writer, only_counts=not self._sums)
+        self._groups = ReduceStore(writer, only_counts=not self._sums and not self._takes_parts)
         self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN))
 
     def feed(

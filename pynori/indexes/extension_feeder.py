@@ -23,7 +23,7 @@ from pynori.text.filters import lower
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, StreamItem
-    from pynori_core.index import IndexWriter
+    from pynori_core.index import IndexSnapshot, IndexWriter
 
     from pynori.indexes.maps import Maps
     from pynori.indexes.reduce_feeder import StaticReduceFeeder
@@ -155,6 +155,12 @@ def map_input(documents: DocumentSnapshot, kind: Kind, row: StreamItem) -> dict[
 def for_source(maps: Maps, feeder: StaticMapFeeder | StaticReduceFeeder) -> Feeder:
     """The feeder for what the maps run over."""
     return ExtensionFeeder(maps, feeder) if maps.source in KINDS else feeder
+
+
+def owner_of(snapshot: IndexSnapshot, key: str) -> str | None:
+    """Return the id of the document whose counter or segment an index keeps under a key, if it still does."""
+    known = snapshot.meta(key)
+    return None if known is None else _decode_known(known).id
 
 
 def _key_of(place: Place) -> str:

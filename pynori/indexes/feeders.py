@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+import msgspec
+from pynori_core.base import xxh3_64_of
+
 from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.auto_feeder import AutoMapFeeder
@@ -17,6 +20,7 @@ from pynori.indexes.reference_pattern import ReferencePattern
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
+    from pynori.indexes.maps import Maps
 
 # Of a definition, what changes in place.
 IN_PLACE = ("LockMode", "Priority", "State", "DeploymentMode", "CompoundFields")
@@ -30,7 +34,6 @@ def make_feeder(
     if isinstance(definition, AutoIndexDefinition):
         return AutoReduceFeeder(definition) if definition.is_map_reduce else AutoMapFeeder(definition, embedder)
     # The other kinds load the compilers, which the first query of a program does not wait for.
-    from pynori.indexes.maps import make_maps
     from pynori.indexes.reduce_feeder import StaticReduceFeeder
     from pynori.indexes.reducers import make_reducer
     from pynori.indexes.static_feeder import StaticMapFeeder
@@ -40,7 +43,7 @@ def make_feeder(
         analyzer_of(name, definition.options_of(name))
     analyzer_of("*", definition.options_of("*"))  # of fields without options of their own
     runner = database.scripts
-    maps = make_maps(definition, runner, database.value_of, database.id)
+    maps = maps_for(definition, database)
     if not definition.is_map_reduce:
         return for_source(maps, StaticMapFeeder(definition, maps, embedder))
     output = None
@@ -50,7 +53,18 @@ def make_feeder(
             database, definition.output_collection, pattern, definition.output_pattern_collection, output_permit
         )
     reducer = make_reducer(definition, maps, runner, database.id)
-    return for_source(maps, StaticReduceFeeder(definition, maps, reducer, output, embedder))
+    keeps_parts = database.options.buckets is not None
+    return for_source(maps, StaticReduceFeeder(definition, maps, reducer, output, embedder, keeps_parts))
+
+
+def maps_for(definition: IndexDefinition, database: Database) -> Maps:
+    """Compile the maps of a definition as a database runs them. Raises: CompilationError."""
+    from pynori.indexes.maps import make_maps
+    from pynori.indexes.shard_loads import SameBucketMaps
+
+    maps = make_maps(definition, database.scripts, database.value_of, database.id)
+    buckets = database.options.buckets
+    return SameBucketMaps(maps, buckets) if buckets is not None and maps.loaded_collections else maps
 
 
 def has_output(definition: IndexDefinition | AutoIndexDefinition) -> bool:
@@ -76,3 +90,8 @@ def content_of(definition: IndexDefinition | AutoIndexDefinition) -> dict[str, A
     if isinstance(definition, IndexDefinition) and definition.analyzers:
         content["Analyzers"] = dict(definition.analyzers)
     return content
+
+
+def content_digest(definition: IndexDefinition | AutoIndexDefinition) -> int:
+    """Return a hash of `content_of`, by which shards compare their definitions."""
+    return xxh3_64_of(msgspec.json.encode(content_of(definition), order="sorted"))

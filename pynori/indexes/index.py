@@ -102,6 +102,8 @@ class Index:
         # None if the index is faulty.
         self.store = store
         self.feeder = feeder
+        # The fields that its entries can have; None: any.
+        self.declared_fields = None if feeder is None else feeder.declared_fields
         self.references = references
         self.output_permit = output_permit or OutputPermit()
         self.settings = WorkSettings()
@@ -236,11 +238,6 @@ class Index:
     @property
     def embedder(self) -> Embedder | None:
         return self._database.options.embedder
-
-    @property
-    def declared_fields(self) -> frozenset[str] | None:
-        """The fields that its entries can have; None: any."""
-        return None if self.feeder is None else self.feeder.declared_fields
 
     # ------------------------------------------------------------ reading
 

@@ -519,12 +519,15 @@ class Indexes:
         await self._give_way(key)
         current = self._indexes[key]
         fresh.output_permit.follows_unflagged = current.is_outdated and current.output_permit.follows_unflagged
-        is_empty = not current.progress.map_attempts and not self.is_paused
-        if current.store is None or current.progress.failure is not None or is_empty:
+        if current.store is None or current.progress.failure is not None or self._is_of_no_use(current, definition):
             fresh.has_replaced = True
             self._exchange(key, fresh)
         else:
             self._add_replacement(key, fresh)
+
+    def _is_of_no_use(self, current: Index, wanted: Definition) -> bool:
+        """Whether an index need not serve while its replacement is built."""
+        return not current.progress.map_attempts and not self.is_paused
 
     async def _give_way(self, key: str) -> None:
         """End the output of the indexes of a name, and drop the one that is being built.
@@ -614,7 +617,10 @@ class Indexes:
             return
         has_failed = index.broken is not None or index.progress.failure is not None
         # One that has failed takes the place too: that is what was asked for, and it says why.
-        if self._replacements.get(key) is index and (has_failed or not (index.is_paused or index.is_stale())):
+        has_caught_up = self._replacements.get(key) is index and (
+            has_failed or not (index.is_paused or index.is_stale())
+        )
+        if has_caught_up and self._may_take_over(index):
             del self._replacements[key]
             self._exchange(key, index)
         if self._rolls(index) and self._indexes.get(key) is index and not index.is_stale():
@@ -623,11 +629,20 @@ class Indexes:
             self._tasks.start(f"deployment of {index.name}", self._record.note_rolled(index.definition.name, node))
         elif index.is_auto and self._indexes.get(key) is index and not index.is_stale():
             others = (each for each in self.automatic() if each is not index and not each.is_superseded)
-            if not index.is_superseded and (covered := [each for each in others if _covers(index, each)]):
+            covered = [] if index.is_superseded else [each for each in others if _covers(index, each)]
+            if covered and self._may_take_over(index):
                 for each in covered:
                     each.is_superseded = True
                 self._tell_watcher()
                 self._housekeeper.start(f"replacing what {index.name} covers", self._replace_covered(index, covered))
+
+    def _may_take_over(self, index: Index) -> bool:
+        """Whether an index that has caught up may replace others now. A shard waits for the other shards."""
+        return True
+
+    async def _is_unused_elsewhere(self, index: Index, duration_ms: float) -> bool:
+        """Whether no other shard has had a query for an automatic index for so long."""
+        return True
 
     @staticmethod
     def _rolls(index: Index) -> bool:
@@ -676,7 +691,8 @@ class Indexes:
                 self._hold(index)
                 index.is_idle = index.is_auto and now_ms - index.queried_ms > index.settings.idle_ms
                 kept_ms = index.settings.idle_ms + index.settings.idle_kept_ms
-                if index.is_auto and now_ms - index.queried_ms > kept_ms:
+                is_unused = index.is_auto and now_ms - index.queried_ms > kept_ms
+                if is_unused and await self._is_unused_elsewhere(index, kept_ms):
                     log.info("indexes", f"index {index.name} was deleted: no query uses it", db=self._database.name)
                     await self.delete(index.name)
             self._tell_watcher()

@@ -20,6 +20,7 @@ from pynori.indexes.auto_reduce_feeder import GroupFeeder, plain_fields, result_
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import STORED_PREFIX, EntryWriter
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
+from pynori.indexes.group_parts import PartWriter
 from pynori.indexes.maps import MapInput, Maps
 from pynori.indexes.output import OutputWriter
 from pynori.indexes.progress import PROGRESS_KEY
@@ -53,8 +54,10 @@ class StaticReduceFeeder(GroupFeeder):
 
     def __init__(
         self, definition: IndexDefinition, maps: Maps, reducer: Reducer, output: OutputWriter | None = None,
-        embedder: Embedder | None = None,
+        embedder: Embedder | None = None, keeps_parts: bool = False,
     ) -> None:  # fmt: skip
+        """keeps_parts: the index is that of a shard, whose groups are reduced again with those of the others."""
+        self.keeps_parts = keeps_parts
         self._embedder = embedder
         self._definition = definition
         self._maps = maps
@@ -109,9 +112,12 @@ class StaticReduceFeeder(GroupFeeder):
         assert self._groups is not None and self._entries is not None, "start comes first"
         result = FeedResult(0)
         self._plain = plain_fields(self._entries, self._reducer.row_fields)
-        function = self._reducer.native or self._reducer.reduce
-        for group in self._groups.reduce(function, self._plain if self._output is None else ()):
-            self._group(writer, group, result)
+        if self.keeps_parts:
+            self._reduce_parts(writer, self._groups, result)
+        else:
+            function = self._reducer.native or self._reducer.reduce
+            for group in self._groups.reduce(function, self._plain if self._output is None else ()):
+                self._group(writer, group, group.result, group.error, result)
         self._entries.vectors.finish(result, "Reduce")
         result.documents = self._groups.reduced_count
         if self._output is not None:
@@ -121,15 +127,37 @@ class StaticReduceFeeder(GroupFeeder):
                 result.errors.append((id[:ID_SIZE_BYTES_MAX], "Output", reason))
         return result
 
-    def _group(self, writer: IndexWriter, group: ReducedGroup, result: FeedResult) -> None:
-        """Replace the entries and output documents of a reduced group, and delete those that it has no more."""
-        assert self._entries is not None
-        if group.error is not None:
-            result.refuse("", "Reduce", f"{group.key.decode(errors='replace')[:100]}: {group.error}")
-        results_json: list[bytes] = []
-        if group.result is not None:
+    def _reduce_parts(self, writer: IndexWriter, groups: ReduceStore, result: FeedResult) -> None:
+        """Reduce the changed groups of a shard, and keep the part of each.
+
+        A reduce may fail for this shard's rows and still succeed for all of them, as when it divides by a sum. The
+        part then has the rows themselves, and the failure does not count towards stopping the index.
+        """
+        parts = PartWriter(writer)
+        failed_count = result.failed
+        for group in groups.reduce(self._reducer.native_part or self._reducer.reduce):
+            row, error = None, group.error
             try:
-                results_json = self._put_group(writer, group.entry_id, group.result)
+                row = None if group.result is None else self._reducer.complete(group.result)
+            except PynoriError as failure:
+                error = str(failure)
+            has_entries = self._group(writer, group, row, error, result)
+            rows = [group.result] if group.result is not None else []
+            parts.put(group.entry_id, group.key, groups.rows(group.key) if group.error else rows, has_entries)
+        parts.finish()
+        result.failed = failed_count
+
+    def _group(
+        self, writer: IndexWriter, group: ReducedGroup, row: bytes | None, failure: str | None, result: FeedResult
+    ) -> bool:
+        """Replace a group's entries and output documents by those of its reduced row. Return whether it has any."""
+        assert self._entries is not None
+        if failure is not None:
+            result.refuse("", "Reduce", f"{group.key.decode(errors='replace')[:100]}: {failure}")
+        results_json: list[bytes] = []
+        if row is not None:
+            try:
+                results_json = self._put_group(writer, group.entry_id, row)
             except (PynoriError, ValueError) as error:
                 result.refuse("", "Reduce", str(error))
         end = len(results_json)
@@ -146,6 +174,7 @@ class StaticReduceFeeder(GroupFeeder):
                 self._output.put(
                     result_id(group.id, number), results_json[number] if number < len(results_json) else None
                 )
+        return bool(results_json)
 
     def _put_group(self, writer: IndexWriter, id: str, row: bytes) -> list[bytes]:
         """Put the entries of a group; returns their JSON."""

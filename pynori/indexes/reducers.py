@@ -43,6 +43,7 @@ class Reducer(Protocol):
     native: ProgramReduce | None
     row_fields: tuple[str, ...]  # of what a native reduce gives; empty when that is not one plain result
     fans_out: bool  # a group may have several results
+    native_part: ProgramReduce | None  # as `native`, but a group becomes a row that can be reduced again
 
     def keys(self, rows: Sequence[bytes]) -> list[bytes | PynoriError]: ...
 
@@ -51,6 +52,10 @@ class Reducer(Protocol):
         ...
 
     def reduce(self, jobs: Jobs) -> list[bytes | BaseException]: ...
+
+    def complete(self, part: bytes) -> bytes:
+        """Return the result of a group from the row that `native_part` or `reduce` made. Raises PynoriError."""
+        ...
 
     def entry(self, row: bytes) -> Result: ...
 
@@ -78,6 +83,7 @@ class LinqReducer:
         self.fans_out = self._reduce.keeps_rows
         self.row_fields: tuple[str, ...] = () if self.fans_out or self._reduce.has_marks else self._reduce.fields
         self.native: ProgramReduce | None = ProgramReduce(self._reduce.partial, self._reduce.program)
+        self.native_part: ProgramReduce | None = ProgramReduce(self._reduce.partial, self._reduce.partial)
 
     def rows(self, programs: Sequence[Program]) -> ProgramRows | None:
         return ProgramRows(programs, self._reduce.key_program, encode)
@@ -93,6 +99,15 @@ class LinqReducer:
 
     def reduce(self, jobs: Jobs) -> list[bytes | BaseException]:
         raise AssertionError("a reduce in C# is native")
+
+    def complete(self, part: bytes) -> bytes:
+        try:
+            results = self._reduce.program.documents([Document.from_bytes(part)])
+        except EngineError as error:
+            raise from_engine(error) from error
+        if len(results) != 1:
+            raise OperationFailed("a reduce must return one result for a group")
+        return results[0]
 
     def entry(self, row: bytes) -> Result:
         document = Document.from_bytes(row)
@@ -112,6 +127,7 @@ class ScriptReducer:
 
     declared_fields: frozenset[str] | None = None
     native: ProgramReduce | None = None
+    native_part: ProgramReduce | None = None
     row_fields: tuple[str, ...] = ()
     fans_out = False
 
@@ -133,6 +149,9 @@ class ScriptReducer:
     def reduce(self, jobs: Jobs) -> list[bytes | BaseException]:
         nothing = OperationFailed("the reduce must return an object")
         return [nothing if each is None else each for each in self._reduce.reduce_batch([rows for _, rows in jobs])]
+
+    def complete(self, part: bytes) -> bytes:
+        return part
 
     def entry(self, row: bytes) -> Result:
         fields = msgspec.json.decode(row)

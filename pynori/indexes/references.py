@@ -11,7 +11,7 @@ now finds all that has changed, also while nobody looked.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
 
@@ -27,6 +27,7 @@ VALUES: Final = "values"
 TERM_SIZE_MAX: Final = 512  # bytes; the index cuts a longer one
 ABSENT: Final = b"null"  # the JSON of a value that is not there
 HASH_SIZE: Final = 16  # characters before the key
+READ_STEP: Final = 1_024  # entries
 NO_VALUES: Final[Mapping[str, bytes]] = MappingProxyType({})
 
 
@@ -77,6 +78,18 @@ class References:
             if field is None:
                 return []
             return snapshot.documents(snapshot.in_(field.number, [lower(each) for each in loaded]))
+
+    def all(self) -> Iterator[tuple[str, list[str]]]:
+        """Yield each document with the ids that it loads, as of the last commit. Any thread may call it."""
+        with self._store.read() as snapshot:
+            field = snapshot.field(FIELD)
+            if field is None:
+                return
+            entries = snapshot.all()
+            for start in range(0, len(entries), READ_STEP):
+                step = entries[start : start + READ_STEP]
+                for id, loaded in zip(snapshot.documents(step), snapshot.values(step, field.number), strict=True):
+                    yield id, [str(term) for term in loaded]
 
     def with_other_values(
         self, value_of: Callable[[str], bytes | None], after: str | None, count_enough: int

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
+
+import msgspec
 
 from pynori.documents.time_rules import archived_rule_in
 from pynori.errors import InvalidArgument, PynoriError
@@ -61,3 +64,18 @@ def definitions_of(
             except (PynoriError, LookupError, TypeError, ValueError) as error:
                 found[name.lower()] = UnreadableDefinition(name, (f"its stored definition cannot be read: {error}",))
     return found
+
+
+def definition_json(definition: Definition) -> bytes:
+    """Return a definition with its analyzers, for another node."""
+    table = {definition.name: definition.to_json()}
+    if isinstance(definition, IndexDefinition):
+        return msgspec.json.encode((table, {}, dict(definition.analyzers)))
+    return msgspec.json.encode(({}, table, {}))
+
+
+@lru_cache(256)
+def definition_from_json(json: bytes) -> Definition:
+    """Return the definition that `definition_json` has written."""
+    (definition,) = definitions_of(*msgspec.json.decode(json)).values()
+    return definition

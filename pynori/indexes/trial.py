@@ -20,9 +20,9 @@ from pynori import limits
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.extension_feeder import KINDS, map_input
-from pynori.indexes.feeders import make_feeder
+from pynori.indexes.feeders import make_feeder, maps_for
 from pynori.indexes.feeding import FeedResult, MapItem, collections_to_read, documents_of, each_document
-from pynori.indexes.maps import MapInput, Mapped, Maps, make_maps
+from pynori.indexes.maps import MapInput, Mapped, Maps
 from pynori.indexes.reducers import Reducer, make_reducer
 from pynori.indexes.static_feeder import in_parts
 from pynori.text.filters import lower
@@ -95,7 +95,7 @@ def try_definition(definition: IndexDefinition, database: Database, documents_ma
     Raises: InvalidArgument, CompilationError.
     """
     feeder = make_feeder(definition, database)
-    maps = make_maps(definition, database.scripts, database.value_of, database.id)
+    maps = maps_for(definition, database)
     reducer = make_reducer(definition, maps, database.scripts, database.id) if definition.is_map_reduce else None
     trial, is_complete = _Trial(maps, reducer, definition.type.startswith("JavaScript")), True
     with closing(database.snapshot()) as snapshot:

@@ -27,7 +27,7 @@ from pynori.queries.match.view import IndexView
 from pynori.queries.match.without_index import without_index
 from pynori.queries.plan.planner import Access, Plan, plan, selects_by_terms, way
 from pynori.queries.request import ProjectionBehavior, QueryRequest
-from pynori.queries.results.by_terms import RawEntries, through_terms
+from pynori.queries.results.by_terms import Finished, RawEntries, through_terms
 from pynori.queries.results.execution import Execution, Facts, etag_number
 from pynori.queries.results.filtering import Filter
 from pynori.queries.results.names import omits_missing
@@ -244,7 +244,7 @@ class PlannedQuery:
             )
             with span(self._timings, "Match"):
                 if selects_by_terms(query):
-                    matches, projector = through_terms(indexed)
+                    matches, projector = self._through_terms(indexed)
                 else:
                     match = indexed.found
                     matches = match(self.plan.matched_page)
@@ -279,6 +279,10 @@ class PlannedQuery:
             began_ms=self._began_ms,
             match=match,
         )
+
+    def _through_terms(self, indexed: IndexedQuery) -> tuple[Found, Finished]:
+        """Return the facets or suggestions. A query over several shards has them already."""
+        return through_terms(indexed)
 
     def _sources(self, view: IndexView | None, scripts: QueryScripts) -> Sources:
         """Return what the projection reads its values from."""

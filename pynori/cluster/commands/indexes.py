@@ -13,7 +13,16 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import find_name
-from pynori.errors import IndexDoesNotExist, IndexNotCreated, IndexNotDeleted, LimitExceeded, OperationFailed
+from pynori.cluster.model.shardable import index_refusals
+from pynori.cluster.model.sharding import is_shard
+from pynori.errors import (
+    IndexDoesNotExist,
+    IndexNotCreated,
+    IndexNotDeleted,
+    LimitExceeded,
+    NotSupportedInSharding,
+    OperationFailed,
+)
 
 # Fields of a definition that change in place; by the property names of the record.
 PLAIN_FIELDS = ("LockMode", "Priority", "State")
@@ -37,6 +46,8 @@ def put(view: View, fields: Fields, index: int) -> bool:
         if current == {**definition, "Name": known}:
             return False
         name = known
+    if is_shard(record) and (reasons := index_refusals(definition)):
+        raise NotSupportedInSharding(f"a sharded database cannot have this index: {'; '.join(reasons)}")
     _check_output(record, name, definition)
     stored = {**definition, "Name": name}
     entry = {"Definition": stored, "Source": fields["source"], "CreatedAt": fields["created_at"]}

@@ -6,7 +6,7 @@ import asyncio
 import heapq
 
 import msgspec
-from pynori_core.index import IndexSnapshot
+from pynori_core.index import IndexField, IndexSnapshot
 
 from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
@@ -111,37 +111,50 @@ def terms(request: Request) -> Reply:
     """Return the terms of a field in order, as strings. The next page begins after the last term of this one."""
     opened = request.open_database()
     index = opened.indexes.find(request.required("name"))
-    field_name = request.required("field")
-    limit = min(request.number("pagesize", INDEX_TERMS_ANSWER_MAX, 0, 2**31 - 1), INDEX_TERMS_ANSWER_MAX)
-    after = request.text("fromvalue")
+    field_name, after, limit = terms_options(request)
     is_long = limit > LOOP_TERMS_MAX or field_name == DOCUMENT_ID_FIELD  # each page of ids reads all later ids
     if is_long or opened.database.cold_reads.are_likely:
         return asyncio.to_thread(terms_answer, index, field_name, after, limit)
     return terms_answer(index, field_name, after, limit)
 
 
+def terms_options(request: Request) -> tuple[str, str, int]:
+    """Return the field, the text of the term after which the page begins, and the size of the page."""
+    field_name = request.required("field")
+    limit = min(request.number("pagesize", INDEX_TERMS_ANSWER_MAX, 0, 2**31 - 1), INDEX_TERMS_ANSWER_MAX)
+    return field_name, request.text("fromvalue"), limit
+
+
 def terms_answer(index: Index, field_name: str, after: str, limit: int) -> Response:
-    found: list[Term] = []
     with index.read() as snapshot:
         result_etag = snapshot.txn_id
-        field = snapshot.field(field_name)
-        if field is None:
-            field = next((each for each in snapshot.fields() if each.name.lower() == field_name.lower()), None)
-        if field is not None:
-            found = listed_terms(snapshot, field.number, after, limit)
-        elif field_name == DOCUMENT_ID_FIELD and not index.definition.is_map_reduce:
-            found = listed_ids(snapshot, after, limit)
-        elif field_name.endswith(IS_ARRAY) and index.definition.type.startswith("JavaScript") and limit and not after:
-            listed = msgspec.json.decode(snapshot.meta(LISTS_KEY) or b"[]")
-            found = [True] if field_name.removesuffix(IS_ARRAY) in listed else []
+        found = terms_of(index, snapshot, field_name, after, limit)
     texts = msgspec.Raw(gil.encoded(map(term_text, found)))
     return json_response({"Terms": texts, "ResultEtag": result_etag, "IndexName": index.name})
 
 
-def listed_terms(snapshot: IndexSnapshot, field: int, after: str, limit: int) -> list[Term]:
-    """Up to `limit` terms that follow the one with the text `after`; "": from the first."""
+def terms_of(index: Index, snapshot: IndexSnapshot, field_name: str, after: str, limit: int) -> list[Term]:
+    """Return a page of the terms of a field, or of one that RavenDB would have."""
+    field = find_field(snapshot, field_name)
+    if field is not None:
+        last = term_of(snapshot, field.number, after) if after else None
+        return listed_terms(snapshot, field.number, after, last, limit)
+    if field_name == DOCUMENT_ID_FIELD and not index.definition.is_map_reduce:
+        return listed_ids(snapshot, after, limit)
+    if field_name.endswith(IS_ARRAY) and index.definition.type.startswith("JavaScript") and limit and not after:
+        listed = msgspec.json.decode(snapshot.meta(LISTS_KEY) or b"[]")
+        return [True] if field_name.removesuffix(IS_ARRAY) in listed else []
+    return []
+
+
+def find_field(snapshot: IndexSnapshot, name: str) -> IndexField | None:
+    """Return the field of a name, in any case."""
+    return snapshot.field(name) or next((each for each in snapshot.fields() if each.name.lower() == name.lower()), None)
+
+
+def listed_terms(snapshot: IndexSnapshot, field: int, after: str, last: Term, limit: int) -> list[Term]:
+    """Up to `limit` terms that follow `last`, whose text is `after`; "": from the first."""
     found: list[Term] = []
-    last = term_of(snapshot, field, after) if after else None
     skips_null = bool(after) and last is None  # null is the first term of all, and to begin behind None is to begin
     while len(found) < limit:
         count = min(limit - len(found), INDEX_TERMS_PAGE_MAX)

@@ -60,6 +60,7 @@ from pynori.runtime.clock import wire_time
 from pynori.runtime.durations import timespan_ms
 
 NO_CACHE: Final = b"Cache-Control: no-cache\r\n"  # a client has to ask again each time, though it sees no change
+MERGED: Final = "merged"  # a query key with which a shard merges the groups, facets or suggestions of all shards
 CSV: Final = b"text/csv; charset=utf-8"
 CSV_FIELDS: Final = b'Content-Disposition: attachment; filename="results.csv"\r\n'
 ERROR_ENDINGS: Final = {"json": b'],"Error":%b}', "jsonl": b'{"Error":%b}\n'}  # of a stream whose result has failed
@@ -315,6 +316,10 @@ async def plan_request_now(request: Request, query: QueryRequest) -> PlannedQuer
     opened, server = request.open_database(), request.server
     state = server.state
     find = compare_exchange.finder(state, request.database_name)
+    if opened.database.neighbours is not None and request.flag(MERGED):
+        from pynori.server.sharding.merged_queries import plan_merged_query  # slow to import
+
+        return await plan_merged_query(server, opened, query, find, compare_exchange.versioner(state, opened.record)())
     return await plan_query(
         opened.database,
         opened.indexes,

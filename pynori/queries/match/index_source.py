@@ -45,6 +45,10 @@ class OpenIndex:
         return self._index.name, self._index.created, self._is_stale
 
     @property
+    def index(self) -> Index:
+        return self._index
+
+    @property
     def was_stale(self) -> bool:
         """Whether it was stale when the query had found it and waited for it."""
         return self._is_stale

@@ -23,6 +23,8 @@ from pynori.text.filters import lower
 if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
 
+    from pynori.queries.results.facets import Facets
+
 
 # The finished answers, and for each the fields of its row.
 Answers = tuple[list[dict[str, Any]], list[dict[str, Any]]]
@@ -49,7 +51,12 @@ def through_terms(reading: IndexedQuery) -> tuple[Found, Finished]:
     select = reading.plan.query.select
     assert select is not None, "selects_by_terms says that this query selects a function of terms"
     name = next(each.expression.name for each in select.fields if isinstance(each.expression, Call))
-    answers, fields = ANSWERS[name](reading)
+    return finished_rows(reading, ANSWERS[name](reading))
+
+
+def finished_rows(reading: IndexedQuery, finished: Answers) -> tuple[Found, Finished]:
+    """Return the rows for some answers, and what makes results of them."""
+    answers, fields = finished
     rows = [Row(reading.documents, "", json=encode(each), entry=number) for number, each in enumerate(fields)]
     return Found(len(rows), iter(rows)), Finished(answers)
 
@@ -63,23 +70,27 @@ def _suggestions(reading: IndexedQuery) -> Answers:
 
 
 def _facets(reading: IndexedQuery) -> Answers:
-    from pynori.queries.results.facets import Facets, facets_of
+    from pynori.queries.results.facets import facets_of
 
-    query, matcher = reading.plan.query, reading.matcher
-    asked = facets_of(query, reading.values, reading.load)
-    matches = matcher.where(query.where)
-    facets = Facets(
-        reading.view.snapshot, reading.names.find, lambda condition, within: matcher.match(condition, within, False)
-    )
+    asked = facets_of(reading.plan.query, reading.values, reading.load)
+    matches = reading.matcher.where(reading.plan.query.where)
+    facets = facet_reader(reading)
     answers = [facets.answer(each, matches) for each in asked]
-    return answers, [_named_terms(each.path, found) for each, found in zip(asked, answers, strict=True)]
+    return answers, [named_terms(each.path, found) for each, found in zip(asked, answers, strict=True)]
+
+
+def facet_reader(reading: IndexedQuery) -> Facets:
+    from pynori.queries.results.facets import Facets
+
+    match = reading.matcher.match
+    return Facets(reading.view.snapshot, reading.names.find, lambda condition, within: match(condition, within, False))
 
 
 # What answers each function that makes results of terms.
 ANSWERS: Final[dict[str, Callable[[IndexedQuery], Answers]]] = {"facet": _facets, "suggest": _suggestions}
 
 
-def _named_terms(path: Path | None, answered: Mapping[str, Any]) -> dict[str, Any]:
+def named_terms(path: Path | None, answered: Mapping[str, Any]) -> dict[str, Any]:
     """The terms of a facet as a document would hold them at the facet's path."""
     from pynori.queries.results.facets import EMPTY_TERM, NULL_TERM
 

@@ -8,9 +8,10 @@ numbers. No other documents are read.
 from __future__ import annotations
 
 import heapq
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from functools import partial
 from itertools import islice
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
@@ -19,7 +20,7 @@ from pynori_core.base import let_go
 from pynori_core.plans import matches_by_value
 
 from pynori.errors import InvalidQuery, LimitExceeded
-from pynori.limits import QUERY_FACET_VALUES_MAX, QUERY_FACETS_MAX
+from pynori.limits import QUERY_FACET_VALUES_MAX, QUERY_FACETS_MAX, SHARD_MERGE_ROWS_MAX
 from pynori.queries import memory
 from pynori.queries.options import Options
 from pynori.queries.request import PAGE_SIZE_MAX
@@ -55,6 +56,8 @@ BUCKETS_STEP = 256  # terms whose matches are in memory at the same time
 
 Load = Callable[[str], Mapping[str, Any] | None]  # a document by its id
 Term = tuple[str, int, Scalar]  # its text, its count, and itself
+Numbers = tuple[int, float, float, float]  # the count, sum, minimum and maximum of a field's numbers
+NO_NUMBERS: Numbers = (0, 0.0, 0.0, 0.0)
 Find = Callable[[Path], "IndexField | None"]
 Match = Callable[[Expression, "Matches"], "Matches"]
 
@@ -76,6 +79,11 @@ class FacetOptions:
     start: int = 0
     page_size: int = PAGE_SIZE_MAX
     remaining: bool = False
+
+    @property
+    def end(self) -> int:
+        """The position after the page. A page that is too large ends just after the limit."""
+        return self.start + min(self.page_size, QUERY_FACET_VALUES_MAX + 1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -327,53 +335,88 @@ class Facets:
 
     def answer(self, facet: Facet, matches: Matches) -> dict[str, Any]:
         """One result: `{Name, Values, RemainingTerms, RemainingTermsCount, RemainingHits}`."""
-        if facet.path is not None:
-            return self._of_terms(facet, facet.path, matches)
-        values: list[dict[str, Any]] = []
-        for each in facet.ranges:
-            within = self._match(each.condition, matches) if len(matches) else matches
-            values += self._rows(facet, each.text, len(within), within)
-        if not facet.ranges:
-            values = self._rows(facet, ALL_RESULTS, len(matches), matches)
-        return _result(facet.name, values, [], 0, 0)
-
-    def _of_terms(self, facet: Facet, path: Path, matches: Matches) -> dict[str, Any]:
-        found = self._find(path)
-        options = facet.options
-        end = options.start + min(options.page_size, QUERY_FACET_VALUES_MAX + 1)
-        counted = FirstTerms(end + QUERY_FACET_VALUES_MAX if options.remaining else end, options.sort)
+        if facet.path is None:
+            return result_of_ranges(facet, self._of_ranges(facet, matches))
+        found = self._find(facet.path)
+        counted = FirstTerms.for_page(facet.options)
         if found is not None and len(matches):
             counted.add(self._snapshot.term_counts(found.number, matches, counted.add))
-        terms = counted.first()
-        page = terms[options.start : end]
-        if len(page) > QUERY_FACET_VALUES_MAX:
-            raise LimitExceeded(
-                f"the facet '{facet.name}' has {counted.terms} terms, more than QUERY_FACET_VALUES_MAX "
-                f"({QUERY_FACET_VALUES_MAX}). Use a smaller PageSize."
-            )
-        values: list[dict[str, Any]] = []
-        if facet.aggregates and found is not None:
-            for start in range(0, len(page), BUCKETS_STEP):
-                step = page[start : start + BUCKETS_STEP]
-                buckets = matches_by_value(self._snapshot, found.number, [term for _, _, term in step], matches)
-                for (text, count, _), bucket in zip(step, buckets, strict=True):
-                    values += self._rows(facet, text, count, bucket)
-        else:
-            values = [{"Name": None, "Range": text, "Count": count} for text, count, _ in page]
-        hits = counted.hits - sum(map(itemgetter(1), terms[:end]))
-        return _result(facet.name, values, [text for text, _, _ in terms[end:]], max(0, counted.terms - end), hits)
+        return result_of_terms(facet, counted, partial(self._numbers_of_terms, facet, found, matches))
 
-    def _rows(self, facet: Facet, range_name: str, count: int, within: Matches) -> list[dict[str, Any]]:
-        """One value of the facet: a row for each aggregated field, or one without."""
-        if not facet.aggregates:
-            return [{"Name": None, "Range": range_name, "Count": count}]
-        rows = []
-        for each in facet.aggregates:
-            found = self._find(each.path)
-            numbers = (0, 0.0, 0.0, 0.0) if found is None else self._snapshot.aggregate(within, found.number)
-            row: dict[str, Any] = {"Name": each.name, "Range": range_name, "Count": count}
-            rows.append(row | _aggregated_numbers(each.kinds, *numbers))
-        return rows
+    def all_values(self, facet: Facet, matches: Matches) -> Iterator[tuple[Scalar, int, list[Numbers]]]:
+        """Yield every term of a facet, or the position of every range, with its count and its numbers."""
+        if facet.path is None:
+            yield from ((position, *value) for position, value in enumerate(self._of_ranges(facet, matches)))
+            return
+        found = self._find(facet.path)
+        if found is None or not len(matches):
+            return
+        counts: list[tuple[Scalar, int]] = []
+
+        def take(step: list[tuple[Scalar, int]]) -> None:
+            counts.extend(step[: SHARD_MERGE_ROWS_MAX + 1 - len(counts)])  # one too many, and the query is refused
+
+        take(self._snapshot.term_counts(found.number, matches, take))
+        numbers = self._numbers_of_terms(facet, found, matches, [term for term, _ in counts])
+        for term, count in counts:
+            yield term, count, next(numbers) if facet.aggregates else []
+
+    def _of_ranges(self, facet: Facet, matches: Matches) -> Iterator[tuple[int, list[Numbers]]]:
+        for each in facet.ranges:
+            within = self._match(each.condition, matches) if len(matches) else matches
+            yield len(within), self._numbers(facet, within)
+        if not facet.ranges:
+            yield len(matches), self._numbers(facet, matches)
+
+    def _numbers_of_terms(
+        self, facet: Facet, found: IndexField | None, matches: Matches, terms: list[Scalar]
+    ) -> Iterator[list[Numbers]]:
+        for start in range(0, len(terms), BUCKETS_STEP):
+            assert found is not None, "it has terms"
+            for bucket in matches_by_value(self._snapshot, found.number, terms[start : start + BUCKETS_STEP], matches):
+                yield self._numbers(facet, bucket)
+
+    def _numbers(self, facet: Facet, within: Matches) -> list[Numbers]:
+        fields = [self._find(each.path) for each in facet.aggregates]
+        return [NO_NUMBERS if found is None else self._snapshot.aggregate(within, found.number) for found in fields]
+
+
+def result_of_ranges(facet: Facet, counted: Iterable[tuple[int, list[Numbers]]]) -> dict[str, Any]:
+    """Return the result of a facet from the count and the numbers of each range, or of all results."""
+    names = [each.text for each in facet.ranges] or [ALL_RESULTS]
+    values = [row for name, value in zip(names, counted, strict=True) for row in _rows(facet, name, *value)]
+    return _result(facet.name, values, [], 0, 0)
+
+
+def result_of_terms(
+    facet: Facet, counted: FirstTerms, numbers_of: Callable[[list[Scalar]], Iterable[list[Numbers]]]
+) -> dict[str, Any]:
+    """Return the result of a facet from its counted terms. `numbers_of` aggregates those of the page."""
+    end = facet.options.end
+    terms = counted.first()
+    page = terms[facet.options.start : end]
+    if len(page) > QUERY_FACET_VALUES_MAX:
+        raise LimitExceeded(
+            f"the facet '{facet.name}' has {counted.terms} terms, more than QUERY_FACET_VALUES_MAX "
+            f"({QUERY_FACET_VALUES_MAX}). Use a smaller PageSize."
+        )
+    if facet.aggregates:
+        aggregated = zip(page, numbers_of([term for _, _, term in page]), strict=True)
+        values = [row for (text, count, _), numbers in aggregated for row in _rows(facet, text, count, numbers)]
+    else:
+        values = [{"Name": None, "Range": text, "Count": count} for text, count, _ in page]
+    hits = counted.hits - sum(map(itemgetter(1), terms[:end]))
+    return _result(facet.name, values, [text for text, _, _ in terms[end:]], max(0, counted.terms - end), hits)
+
+
+def _rows(facet: Facet, range_name: str, count: int, numbers: list[Numbers]) -> list[dict[str, Any]]:
+    """One value of the facet: a row for each aggregated field, or one without."""
+    if not facet.aggregates:
+        return [{"Name": None, "Range": range_name, "Count": count}]
+    return [
+        {"Name": each.name, "Range": range_name, "Count": count} | _aggregated_numbers(each.kinds, *of_field)
+        for each, of_field in zip(facet.aggregates, numbers, strict=True)
+    ]
 
 
 def _aggregated_numbers(kinds: Sequence[str], count: int, total: float, low: float, high: float) -> dict[str, Any]:
@@ -419,6 +462,10 @@ class FirstTerms:
         self._key = by_count.get(sort, itemgetter(0))  # values are compared as text: "10" comes before "9"
         self._reverse = sort is TermSort.VALUE_DESCENDING
         self._runs: list[list[Term]] = []
+
+    @classmethod
+    def for_page(cls, options: FacetOptions) -> FirstTerms:
+        return cls(options.end + QUERY_FACET_VALUES_MAX if options.remaining else options.end, options.sort)
 
     def add(self, counted: Iterable[tuple[Scalar, int]]) -> None:
         for step in gil.in_steps((term_text(term), count, term) for term, count in counted):

@@ -45,7 +45,7 @@ class Sort(Enum):
     NONE = "None"
 
 
-_MEASURES: dict[Distance, int] = {
+MEASURES: dict[Distance, int] = {
     Distance.DEFAULT: LEVENSHTEIN,
     Distance.LEVENSHTEIN: LEVENSHTEIN,
     Distance.NONE: LEVENSHTEIN,
@@ -62,6 +62,11 @@ class SuggestOptions:
     page_size: int = 15
     distance: Distance = Distance.LEVENSHTEIN
     sort: Sort = Sort.POPULARITY
+
+    @property
+    def size(self) -> int:
+        """The most suggestions that a result has."""
+        return min(self.page_size, QUERY_SUGGEST_TERMS_MAX)
 
 
 _DEFAULT_OPTIONS = SuggestOptions()
@@ -119,7 +124,7 @@ def read_options(value: Any) -> SuggestOptions:
 def answer(suggest: Suggest, snapshot: IndexSnapshot, find: Find) -> dict[str, Any]:
     """One result: `{Name, Suggestions}`. The words' suggestions follow one another, each term once."""
     field, options = find(suggest.path), suggest.options
-    measure, size = _MEASURES[options.distance], min(options.page_size, QUERY_SUGGEST_TERMS_MAX)
+    measure, size = MEASURES[options.distance], options.size
     found: dict[str, None] = {}
     for word in suggest.words if field is not None else ():
         assert field is not None

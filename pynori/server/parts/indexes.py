@@ -2,23 +2,31 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from datetime import datetime
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from pynori.cluster.model.records import Record, values_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import DatabaseDoesNotExist
+from pynori.indexes.definition import REPLACEMENT_PREFIX
+from pynori.indexes.feeders import content_digest
+from pynori.indexes.index import Index
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.settings import skipped_settings
+from pynori.indexes.tables import Definition
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem
+from pynori.server.parts.shard_indexes import ShardIndexes
 from pynori.server.process import open_files
+
+EMPTY_REPLACED_S_MAX: Final = 1.0  # the other shards may have much to index
 
 
 class RememberedIndex(NamedTuple):
@@ -42,11 +50,13 @@ class DatabaseIndexes(Indexes, Part):
         super().__init__(database, state.definitions, directory, threads, clock)
         self._followed = self._defined_by(record)
         self._skipped_settings: list[str] = []
+        self._other_shards = ShardIndexes(database, self._moved)
         self._stop_watching = state.compare_exchange.watch(values_id(record), self.values_changed)
 
     async def close(self) -> None:
         self._stop_watching()
         await super().close()
+        await self._other_shards.close()
 
     def follow(self, record: Record) -> None:
         """Build, change and delete indexes when something that defines them has changed."""
@@ -82,6 +92,41 @@ class DatabaseIndexes(Indexes, Part):
                 index.last_query, index.queried_ms = earlier.last_query, earlier.queried_ms
                 if earlier.is_paused:
                     self.pause(index)
+
+    def has_built(self, name: str, digest: int) -> bool:
+        """Return whether this shard could put an index with a definition in the place of those that it replaces."""
+        index = self.get(REPLACEMENT_PREFIX + name) or self.get(name)
+        if index is None or content_digest(index.definition) != digest:
+            return False
+        if not index.is_replacement and not index.is_auto:
+            return True
+        return index in self._other_shards.built_here or not index.is_stale()
+
+    async def until_empty_replaced(self, names: list[str]) -> None:
+        """Wait a moment until those of some indexes that are empty are replaced, as an unsharded one is at once."""
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(EMPTY_REPLACED_S_MAX):
+                for index in filter(None, map(self.get, names)):
+                    while not index.progress.map_attempts and self.get(REPLACEMENT_PREFIX + index.name) is not None:
+                        if index.successor is not None:
+                            break
+                        await index.wait_moved()
+
+    def unused_ms(self, name: str) -> float:
+        """Return the time since the last query for an index, or since it was made."""
+        return self._clock.monotonic_ms() - self.find(name).queried_ms
+
+    def _may_take_over(self, index: Index) -> bool:
+        return self._other_shards.is_built_everywhere(index)
+
+    async def _is_unused_elsewhere(self, index: Index, duration_ms: float) -> bool:
+        return await self._other_shards.is_unused_everywhere(index, duration_ms)
+
+    def _is_of_no_use(self, current: Index, wanted: Definition) -> bool:
+        """An empty shard keeps the definition that the others serve. But the record decides how results are merged."""
+        if self._database.options.buckets is None:
+            return super()._is_of_no_use(current, wanted)
+        return current.is_map_reduce != wanted.is_map_reduce
 
     def _check_room(self, names: list[str]) -> None:
         new = [name for name in names if self.get(name) is None]

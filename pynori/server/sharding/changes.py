@@ -24,7 +24,7 @@ from pynori.errors import (
 from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.rand import Rand, base64_id
 from pynori.server.databases.databases import CreatedDatabase, Databases
-from pynori.server.sharding.definitions import check_shardable
+from pynori.server.sharding.definitions import check_loads, check_shardable
 
 CANCELLED_AT: Final = "MoveCancelledAt"  # in `ShardedDatabase`; the balancer then pauses
 
@@ -100,6 +100,7 @@ class ShardChanges:
             sources = list(shard_map.all_shards())
         else:
             sources = [self._as_only_shard(name)]
+            await check_loads(self._state.records.shared(name), self._databases, self._state.node_tag)
         wanted = [(buckets, ()) for buckets in sharding.divide(ALL_BUCKETS, shard_count)]
         reason = f"into {shard_count} shards"
         return await self._begin(name, sources, wanted, bytes_per_second, reason, replication_factor)

@@ -2,23 +2,58 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
-from pynori.errors import NotSupportedInSharding
+from pynori.cluster.model.shardable import index_refusals
+from pynori.errors import NotSupportedInSharding, OperationFailed
+from pynori.indexes.index import Index
+from pynori.indexes.shard_loads import RULE, find_load_across_buckets
+from pynori.server.databases.databases import Databases
 from pynori.server.tasks.in_shards import task_refusals
+
+INDEX_WAIT_S: Final = 15.0  # for an index that loads documents, before a conversion
 
 
 def check_shardable(record: Mapping[str, Any]) -> None:
     """Raise NotSupportedInSharding, which lists all definitions of a record that a sharded database cannot have."""
     reasons = [reason for definition in record["Indexes"].values() for reason in index_refusals(definition)]
-    reasons += task_refusals(record)
+    _refuse(record, reasons + task_refusals(record))
+
+
+async def check_loads(record: Mapping[str, Any], databases: Databases, node_tag: str) -> None:
+    """Raise NotSupportedInSharding, which lists the indexes of an unsharded database that load across buckets."""
+    if not any(map(_may_load, record["Indexes"].values())):
+        return
+    name, members = record["DatabaseName"], record["Topology"]["Members"]
+    if node_tag not in members:
+        raise OperationFailed(
+            f"the indexes of database '{name}' may load documents, which only its own nodes can check. "
+            f"Send the request to node {' or '.join(members)}."
+        )
+    if name.lower() in databases.unloaded:
+        await databases.loading.load(name)
+    opened = databases.find(name)
+    await opened.indexes.reconcile()
+    reasons = []
+    for index in filter(_loads_documents, opened.indexes.all()):
+        if not await index.wait_non_stale(None, INDEX_WAIT_S if index.may_run else 0):
+            reasons.append(f"the index '{index.name}' loads documents and is stale, so its loads cannot be checked")
+        elif found := await asyncio.to_thread(find_load_across_buckets, index.latest, opened.database):
+            reasons.append(f"the index '{index.name}' loads '{found[1]}' for '{found[0]}', but {RULE}")
+    _refuse(record, reasons)
+
+
+def _may_load(definition: Mapping[str, Any]) -> bool:
+    texts = [*definition["Maps"], *(definition.get("AdditionalSources") or {}).values()]
+    return any("load" in text.lower() for text in texts)
+
+
+def _loads_documents(index: Index) -> bool:
+    return index.feeder is not None and bool(index.feeder.loaded_collections)
+
+
+def _refuse(record: Mapping[str, Any], reasons: list[str]) -> None:
     if reasons:
         raise NotSupportedInSharding(f"database '{record['DatabaseName']}' cannot be sharded: {'; '.join(reasons)}")
-
-
-def index_refusals(definition: Mapping[str, Any]) -> list[str]:
-    """Return why a sharded database cannot have an index."""
-    if definition.get("OutputReduceToCollection"):
-        return [f"the index '{definition['Name']}' writes its results to a collection, and each shard has only a part"]
-    return []

@@ -1,0 +1,102 @@
+"""The part that one shard has of each group of a map-reduce index, and the index that the parts of all shards make.
+
+A part is a key with rows that the reduce takes. The result of a group is not enough for that: it may lack the key, an
+average cannot be reduced again, and a condition in the reduce may leave no result at all. The static index of a shard
+therefore keeps each part in its meta, beside the results. An automatic index needs nothing more than its results.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING, Final
+
+import msgspec
+from pynori_core.reduce import SumReduce
+
+from pynori.errors import OperationFailed
+from pynori.indexes.auto import AutoIndexDefinition, count_field, sum_field
+
+if TYPE_CHECKING:
+    from pynori_core.index import IndexSnapshot, IndexWriter, Matches
+
+Part = tuple[bytes, list[bytes]]  # the key of a group, and rows
+
+PART_PREFIX: Final = "part/"  # before the id of a group
+# The groups without an entry are listed on pages. A page has the ids that differ only in their last digits.
+HIDDEN_PREFIX: Final = "hidden/"
+HIDDEN_PAGES: Final = "hidden"
+PAGE_DIGITS: Final = 3
+GROUP_ID_SIZE: Final = 16  # characters with which the id of each of a group's results begins
+READ_STEP: Final = 1_024  # entries
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_part = msgspec.msgpack.Decoder(Part).decode
+_decode_names = msgspec.msgpack.Decoder(set[str]).decode
+_NO_NAMES: Final = _encode([])
+
+
+class PartWriter:
+    """Keeps the parts of the groups that one commit changes."""
+
+    def __init__(self, writer: IndexWriter) -> None:
+        self._writer = writer
+        self._pages = _decode_names(writer.meta(HIDDEN_PAGES) or _NO_NAMES)
+        self._open_pages: dict[str, set[str]] = {}
+
+    def put(self, group_id: str, key: bytes, rows: list[bytes], has_entries: bool) -> None:
+        """Replace the part of a group. One without rows is deleted."""
+        self._writer.set_meta(PART_PREFIX + group_id, _encode((key, rows)) if rows else None)
+        page = group_id[:-PAGE_DIGITS]
+        if rows and not has_entries:
+            self._open(page).add(group_id)
+        elif page in self._pages:
+            self._open(page).discard(group_id)
+
+    def _open(self, page: str) -> set[str]:
+        if page not in self._open_pages:
+            self._open_pages[page] = _decode_names(self._writer.meta(HIDDEN_PREFIX + page) or _NO_NAMES)
+            self._pages.add(page)
+        return self._open_pages[page]
+
+    def finish(self) -> None:
+        for page, group_ids in self._open_pages.items():
+            self._writer.set_meta(HIDDEN_PREFIX + page, _encode(sorted(group_ids)) if group_ids else None)
+            if not group_ids:
+                self._pages.discard(page)
+        if self._open_pages:
+            self._writer.set_meta(HIDDEN_PAGES, _encode(sorted(self._pages)))
+
+
+def static_parts(snapshot: IndexSnapshot, entries: Matches) -> Iterator[Part]:
+    """Yield the parts of the groups of some entries, and those of all groups without an entry."""
+    for group_id in _group_ids(snapshot, entries):
+        stored = snapshot.meta(PART_PREFIX + group_id)
+        if stored is None:
+            raise OperationFailed("the files of a map-reduce index were not built by a shard. Reset the index.")
+        yield _decode_part(stored)
+
+
+def _group_ids(snapshot: IndexSnapshot, entries: Matches) -> Iterator[str]:
+    for start in range(0, len(entries), READ_STEP):
+        ids = snapshot.documents(entries[start : start + READ_STEP])
+        yield from (id for id in ids if len(id) == GROUP_ID_SIZE)  # the further results of a group have longer ids
+    for page in sorted(_decode_names(snapshot.meta(HIDDEN_PAGES) or _NO_NAMES)):
+        yield from sorted(_decode_names(snapshot.meta(HIDDEN_PREFIX + page) or _NO_NAMES))
+
+
+def auto_results(snapshot: IndexSnapshot, entries: Matches) -> Iterator[bytes]:
+    """Yield the JSON of some groups of an automatic index."""
+    for start in range(0, len(entries), READ_STEP):
+        yield from filter(None, snapshot.stored(entries[start : start + READ_STEP]))
+
+
+def auto_parts(definition: AutoIndexDefinition, results: Iterable[bytes]) -> Iterator[Part]:
+    """Yield the parts for a definition, from the results of automatic indexes that cover it."""
+    keys = [group.path for group in definition.group_by]
+    sums = [sum_field(path, keys) for path in definition.summed_paths]
+    count = count_field(keys)
+    reduce = SumReduce(len(sums))
+    for json in results:
+        result = msgspec.json.decode(json)
+        key = msgspec.json.encode([result[name] for name in keys])
+        yield key, [reduce.pack(result[count], [result[name] for name in sums])]

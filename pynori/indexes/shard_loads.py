@@ -1,0 +1,124 @@
+"""What the maps of a shard may load: only documents of the mapped document's bucket.
+
+Any other id is an error even if the shard happens to hold it, because a split would otherwise change the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+from pynori_core.documents import id_bucket
+
+from pynori.errors import PynoriError, WrongShard
+from pynori.indexes.extension_feeder import ExtensionFeeder, owner_of
+from pynori.indexes.feeding import MapItem
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+    from pynori_core.expressions import Program
+
+    from pynori.documents.database import Database
+    from pynori.indexes.index import Index
+    from pynori.indexes.maps import MapInput, Mapped, Maps
+
+RULE: Final = "an index of a sharded database can load only documents of the same bucket"
+
+
+class SameBucketMaps:
+    """Maps that load documents, in a shard. They have no native feed, which could not fail a single document."""
+
+    def __init__(self, maps: Maps, buckets: bytes) -> None:
+        """buckets: the bitmap of those that the shard holds."""
+        self._maps = maps
+        self._buckets = buckets
+        self.source = maps.source
+        self.collections = maps.collections
+        self.loaded_collections = maps.loaded_collections
+        self.reads_values = maps.reads_values
+        self.declared_fields = maps.declared_fields
+
+    def run(
+        self, documents: Sequence[MapInput], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
+    ) -> list[Mapped | PynoriError]:
+        outcomes, foreign_ids = self._run(documents, collection, snapshot, as_rows)
+        for number, (document, outcome) in enumerate(zip(documents, outcomes, strict=True)):
+            if isinstance(outcome, WrongShard):
+                outcomes[number] = _refusal(_owner(document), "a document of another shard")
+                continue
+            if not isinstance(outcome, PynoriError):
+                loaded = outcome.loaded
+            elif foreign_ids:  # a script may have failed because it got null
+                _, loaded = self._run([document], collection, snapshot, as_rows)
+            else:
+                continue
+            if loaded and (stray := _first_stray(_owner(document), loaded)) is not None:
+                outcomes[number] = _refusal(_owner(document), f"'{stray[:200]}'")
+        return outcomes
+
+    def _run(
+        self, documents: Sequence[MapInput], collection: str, snapshot: DocumentSnapshot, as_rows: bool
+    ) -> tuple[list[Mapped | PynoriError], list[str]]:
+        """Run the maps. Also return the ids of other shards that scripts have asked for, and were given null."""
+        foreign_ids: list[str] = []
+
+        def read_elsewhere(id: str, conflict_raises: bool) -> Any:
+            byte, bit = divmod(id_bucket(id), 8)
+            if self._buckets[byte] >> bit & 1:
+                return NotImplemented
+            foreign_ids.append(id)
+            return None
+
+        snapshot.elsewhere = read_elsewhere
+        try:
+            return self._maps.run(documents, collection, snapshot, as_rows=as_rows), foreign_ids
+        finally:
+            snapshot.elsewhere = None
+
+    def reads(self, collection: str, name: str) -> bool:
+        return self._maps.reads(collection, name)
+
+    def native(self, collection: str) -> Program | None:
+        return None
+
+    def row_programs(self, collection: str) -> list[Program] | None:
+        return None
+
+
+def _owner(document: MapInput) -> str:
+    """Return the id of the document that a map runs over, or whose counter or time series it runs over."""
+    return str(msgspec.json.decode(document.json)["DocumentId"]) if isinstance(document, MapItem) else document.id
+
+
+def _first_stray(owner: str, loaded: Sequence[str]) -> str | None:
+    bucket = id_bucket(owner)
+    return next((id for id in loaded if id_bucket(id) != bucket), None)
+
+
+def _refusal(owner: str, loaded: str) -> WrongShard:
+    return WrongShard(
+        f"{RULE}, but '{owner[:200]}' loads {loaded}. Keep them together with '$' in an id, as in "
+        "'orders/1$customers/1', or copy the fields into the document."
+    )
+
+
+def find_load_across_buckets(index: Index, database: Database) -> tuple[str, str] | None:
+    """Return a document of an unsharded database, and an id of another bucket that it loads in an index. Blocks."""
+    with closing(database.snapshot()) as documents:
+        for owner, loaded in _loads(index):
+            stray = _first_stray(owner, loaded)
+            if stray is not None and documents.head(owner) is not None:
+                return owner, stray
+    return None
+
+
+def _loads(index: Index) -> Iterator[tuple[str, list[str]]]:
+    if index.references is None:
+        return
+    with index.read() as snapshot:
+        for key, loaded in index.references.all():
+            owner = owner_of(snapshot, key) if isinstance(index.feeder, ExtensionFeeder) else key
+            if owner is not None:
+                yield owner, loaded

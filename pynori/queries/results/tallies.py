@@ -1,0 +1,177 @@
+"""Facets and suggestions over several shards: each shard counts all of its terms, and one adds and pages them.
+
+The first terms of a shard would not be enough, because a term may be among the first of the sum and of no shard.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+from pynori_core.index import IndexStore, terms_like
+
+from pynori.errors import NotSupportedInSharding
+from pynori.limits import SHARD_MERGE_ROWS_MAX
+from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.results import facets, suggestions
+from pynori.queries.results.by_terms import Answers, facet_reader, named_terms
+from pynori.queries.results.facets import Facet, FirstTerms, Load, Numbers
+from pynori.queries.results.suggestions import Sort, Suggest
+from pynori.queries.values import Scalar, Values
+from pynori.rql.ast import Call, Query, walk
+from pynori.runtime.scheduling import jobs
+from pynori.text.filters import lower
+
+
+class Tally(msgspec.Struct, array_like=True):
+    """The entries of one term or range."""
+
+    subject: int  # the position of the facet in the query, or that of the word among all words
+    term: Scalar  # of a range, its position
+    count: int
+    numbers: list[Numbers] = []  # for each of the facet's aggregates
+    is_word: bool = False  # the term is the word for which suggestions are asked
+
+    def add(self, other: Tally) -> None:
+        self.count += other.count
+        self.numbers = list(map(_add_numbers, self.numbers, other.numbers))
+
+
+@dataclass(frozen=True, slots=True)
+class Subjects:
+    """What a query selects. One of the two is empty."""
+
+    facets: Sequence[Facet] = ()
+    suggests: Sequence[Suggest] = ()
+
+
+def subjects_of(query: Query, values: Values, load: Load) -> Subjects:
+    """Return the facets or the suggestions that a query selects. Raises InvalidQuery."""
+    assert query.select is not None, "it selects by terms"
+    first = next(field.expression for field in query.select.fields if isinstance(field.expression, Call))
+    if first.name == "suggest":
+        return Subjects(suggests=suggestions.suggests_of(query, values))
+    return Subjects(facets=facets.facets_of(query, values, load))
+
+
+def check_condition(query: Query) -> None:
+    """Refuse a condition whose matches in one shard depend on the documents of the others."""
+    for node in () if query.where is None else walk(query.where):
+        if isinstance(node, Call) and node.name in ("moreLikeThis", "vector.search"):
+            raise NotSupportedInSharding(
+                f"a sharded database cannot count facets over {node.name}(), since each shard would choose its own "
+                "best matches"
+            )
+
+
+def tally(reading: IndexedQuery, subjects: Subjects) -> Iterator[Tally]:
+    """Yield what one shard has for the facets or the suggestions of a query."""
+    if subjects.suggests:
+        return _tally_suggestions(reading, subjects.suggests)
+    return _tally_facets(reading, subjects.facets)
+
+
+def merge(subjects: Subjects, tallies: Iterable[Tally]) -> Answers:
+    """Return the results of a query, from what all shards have for it."""
+    if subjects.suggests:
+        return _merge_suggestions(subjects.suggests, tallies)
+    return _merge_facets(subjects.facets, tallies)
+
+
+def _add_numbers(left: Numbers, right: Numbers) -> Numbers:
+    if not left[0] or not right[0]:
+        return left if left[0] else right
+    return left[0] + right[0], left[1] + right[1], min(left[2], right[2]), max(left[3], right[3])
+
+
+def _add_up(tallies: Iterable[Tally], subject_count: int) -> list[list[Tally]]:
+    """Return the tallies of each subject, with one for each term."""
+    subjects: list[dict[tuple[bool, Scalar], Tally]] = [{} for _ in range(subject_count)]
+    for tally in jobs.checked(tallies):
+        known = subjects[tally.subject].setdefault(_identity(tally.term), tally)
+        if known is not tally:
+            known.add(tally)
+    return [list(terms.values()) for terms in subjects]
+
+
+def _identity(term: Scalar) -> tuple[bool, Scalar]:
+    """Return a key that tells true from 1, as the index does."""
+    return isinstance(term, bool), term
+
+
+# ---------------------------------------------------------------- facets
+
+
+def _tally_facets(reading: IndexedQuery, asked: Sequence[Facet]) -> Iterator[Tally]:
+    """Yield what one shard has for some facets."""
+    reader = facet_reader(reading)
+    matches = reading.matcher.where(reading.plan.query.where)
+    for subject, facet in enumerate(asked):
+        for term, count, numbers in reader.all_values(facet, matches):
+            yield Tally(subject, term, count, numbers)
+
+
+def _merge_facets(asked: Sequence[Facet], tallies: Iterable[Tally]) -> Answers:
+    """Return the results of some facets, from what all shards have for them."""
+    answers = list(map(_merge_facet, asked, _add_up(tallies, len(asked))))
+    return answers, [named_terms(facet.path, answer) for facet, answer in zip(asked, answers, strict=True)]
+
+
+def _merge_facet(facet: Facet, tallies: list[Tally]) -> dict[str, Any]:
+    if facet.path is None:
+        return facets.result_of_ranges(facet, [(tally.count, tally.numbers) for tally in tallies])
+    counted = FirstTerms.for_page(facet.options)
+    # A number and a string may have the same text. They come in the order of the index.
+    counted.add((tally.term, tally.count) for tally in tallies if not isinstance(tally.term, str))
+    counted.add((tally.term, tally.count) for tally in tallies if isinstance(tally.term, str))
+    numbers = {_identity(tally.term): tally.numbers for tally in tallies if tally.numbers}
+    return facets.result_of_terms(facet, counted, lambda terms: (numbers[_identity(term)] for term in terms))
+
+
+# ---------------------------------------------------------------- suggestions
+
+
+def _tally_suggestions(reading: IndexedQuery, asked: Sequence[Suggest]) -> Iterator[Tally]:
+    """Yield each word, and all terms of one shard that are like it."""
+    snapshot = reading.view.snapshot
+    words = [(suggest, word) for suggest in asked for word in suggest.words]
+    for subject, (suggest, word) in enumerate(words):
+        if (field := reading.names.find(suggest.path)) is None:
+            continue
+        spelt = word if field.exact else lower(word)
+        yield Tally(subject, spelt, snapshot.count_of(field.number, spelt), is_word=True)
+        measure, accuracy = suggestions.MEASURES[suggest.options.distance], suggest.options.accuracy
+        for term in terms_like(snapshot, field.number, spelt, measure, accuracy, 0, SHARD_MERGE_ROWS_MAX):
+            yield Tally(subject, term, snapshot.count_of(field.number, term))
+
+
+def _merge_suggestions(asked: Sequence[Suggest], tallies: Iterable[Tally]) -> Answers:
+    """Return the results of some suggestions, from what all shards have for them."""
+    of_words = iter(_add_up(tallies, sum(len(suggest.words) for suggest in asked)))
+    answers = []
+    for suggest in asked:
+        terms = [term for _ in suggest.words for term in _best_terms(suggest, next(of_words))]
+        answers.append({"Name": suggest.name, "Suggestions": list(dict.fromkeys(terms))[: suggest.options.size]})
+    return answers, [{} for _ in answers]
+
+
+def _best_terms(suggest: Suggest, tallies: list[Tally]) -> list[str]:
+    """Return the suggestions for one word. The engine ranks them, in an index whose counts have the same order."""
+    options = suggest.options
+    word = next((tally for tally in tallies if tally.is_word), None)
+    if word is None:
+        return []
+    if word.count and options.sort is Sort.NONE:
+        return [str(word.term)]
+    candidates = [tally for tally in tallies if not tally.is_word and tally.count >= word.count]
+    with closing(IndexStore.create(None)) as store:
+        with store.write() as writer:
+            field = writer.field("terms", exact=True)
+            for count in jobs.checked({tally.count for tally in candidates}):
+                writer.put(str(count), [{field: [tally.term for tally in candidates if tally.count >= count]}])
+        with store.read() as snapshot:
+            measure = suggestions.MEASURES[options.distance]
+            return terms_like(snapshot, field, str(word.term), measure, options.accuracy, 0, options.size)

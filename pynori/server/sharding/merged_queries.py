@@ -1,0 +1,269 @@
+"""Runs a query for groups, facets or suggestions over all shards. An instance of any shard can do it for the others.
+
+The parts of the groups are reduced again into an index in memory, on which the unchanged query runs. That index is kept
+for as long as the indexes of the shards do not change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator
+from contextlib import asynccontextmanager, closing
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot
+from pynori_core.index import IndexStore
+
+from pynori import limits
+from pynori.cluster.model.sharding import Shard
+from pynori.errors import LimitExceeded, ShardMoved
+from pynori.indexes.auto import AutoIndexDefinition, to_build
+from pynori.indexes.feeders import content_digest
+from pynori.indexes.group_merge import merge_parts
+from pynori.indexes.group_parts import Part, auto_parts
+from pynori.indexes.index import Index
+from pynori.indexes.tables import Definition, definition_from_json
+from pynori.orchestrator.shards import Shards, together
+from pynori.queries.match.found import Found
+from pynori.queries.match.index_source import OpenIndex
+from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.match.view import IndexView
+from pynori.queries.plan.key_conditions import key_condition
+from pynori.queries.plan.planner import Plan, selects_by_terms
+from pynori.queries.request import QueryRequest
+from pynori.queries.results import tallies
+from pynori.queries.results.by_terms import Answers, Finished, finished_rows
+from pynori.queries.results.execution import Execution
+from pynori.queries.running import RunningQuery
+from pynori.queries.service import PlannedQuery, reads_cluster_state
+from pynori.queries.threads import leave_the_loop
+from pynori.queries.timings import span, timings_of
+from pynori.queries.values import CompareExchange, Values
+from pynori.rql.ast import Parameter, walk
+from pynori.runtime.cache import LruCache
+from pynori.runtime.net.calls import Items, close_items
+from pynori.runtime.scheduling import jobs
+from pynori.runtime.scheduling.jobs import Job
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.server import Server
+from pynori.server.sharding.partial_results import CALL, Question, Source, plan_of
+
+KEPT_INDEX_SIZE_BYTES_MIN: Final = limits.MIB  # with which even the smallest merged index counts in the cache
+
+
+@dataclass(frozen=True, slots=True)
+class _Merged:
+    """An index of merged groups. Its memory is freed when neither the cache nor a query has it."""
+
+    versions: tuple[str, ...]  # of the shards' indexes
+    store: IndexStore
+    declared_fields: frozenset[str] | None
+
+
+_kept = LruCache[Hashable, _Merged](limits.SHARD_MERGE_CACHE_SIZE_BYTES)
+
+
+class MergedIndex(OpenIndex):
+    """Stands for the indexes of all shards. It has their groups, or else no entries."""
+
+    __slots__ = ("_sources",)
+
+    def __init__(self, index: Index, sources: list[Source]) -> None:
+        super().__init__(index, any(source.is_stale for source in sources))
+        self._sources = sources
+
+    @property
+    def etag(self) -> tuple[object, ...]:
+        return tuple((source.version, source.last_etag, source.is_stale) for source in self._sources)
+
+
+class MergedQuery(PlannedQuery):
+    """A query on a `MergedIndex`. It runs in a thread, which waits for what it loads from other shards."""
+
+    __slots__ = ("answers",)
+
+    answers: Answers | None  # the facets or suggestions, unless they are made of the merged groups
+
+    def begin(self) -> Execution:
+        leave_the_loop()
+        return super().begin()
+
+    def _execution(
+        self,
+        view: IndexView | None,
+        documents: DocumentSnapshot,
+        running_query: RunningQuery,
+        close: Callable[[], None],
+    ) -> Execution:
+        if (reads := self._database.blocking_reads()) is not None:
+            documents.elsewhere = reads.read
+        return super()._execution(view, documents, running_query, close)
+
+    def _through_terms(self, indexed: IndexedQuery) -> tuple[Found, Finished]:
+        return super()._through_terms(indexed) if self.answers is None else finished_rows(indexed, self.answers)
+
+
+async def plan_merged_query(
+    server: Server, opened: OpenDatabase, request: QueryRequest, compare_exchange: CompareExchange, raft_index: int
+) -> PlannedQuery:
+    """Do what `plan_query` does, for all shards of the database of an instance."""
+    clock = server.clock
+    began_ms = clock.monotonic_ms()
+    values = Values(request.parameters, clock.now(), compare_exchange, request.written, request.exact_numbers)
+    query_plan = await plan_of(request, values)
+    timings = timings_of(query_plan.query, clock)
+    with span(timings, "Wait"):
+        index, answers = await Merge(server, opened, request, query_plan, values).run()
+    planned = MergedQuery(
+        opened.database,
+        opened.indexes,
+        query_plan,
+        request,
+        values,
+        index,
+        server.scripts,
+        clock,
+        timings,
+        raft_index if reads_cluster_state(request.text) else 0,
+        opened.indexes.sorters(),
+        opened.running_queries,
+        began_ms,
+    )
+    planned.answers = answers
+    return planned
+
+
+async def merged_groups(server: Server, opened: OpenDatabase, index_name: str) -> Index:
+    """Return an index in memory with all groups of a map-reduce index."""
+    request = QueryRequest(f"from index {msgspec.json.encode(index_name).decode()}")
+    values = Values({}, server.clock.now())
+    index, _ = await Merge(server, opened, request, await plan_of(request, values), values).run()
+    return index.index
+
+
+class Merge:
+    """Asks all shards for their partial results of one query, and merges them."""
+
+    def __init__(self, server: Server, opened: OpenDatabase, request: QueryRequest, plan: Plan, values: Values) -> None:
+        self._server = server
+        self._opened = opened
+        self._plan = plan
+        self._values = values
+        self._question = Question(request, values.now)
+        self._shards = server.sharding.shards(opened.name)
+        self._in_thread = partial(server.query_threads.run, job=Job(opened.database.id))
+
+    async def run(self) -> tuple[MergedIndex, Answers | None]:
+        """Return the merged index, and the facets or suggestions if that is not a map-reduce index."""
+        subjects = await self._in_thread(self._read_subjects) if selects_by_terms(self._plan.query) else None
+        for wants_newest in (False, True):
+            self._question.wants_newest = wants_newest
+            async with _ask_all(self._shards, self._question) as (sources, streams):
+                if (definition := self._common_definition(sources)) is None:
+                    continue
+                if definition.is_map_reduce:
+                    merged = await self._merge_groups(definition, sources, streams)
+                    return self._index(definition, sources, merged.store, merged.declared_fields), None
+                if subjects is None:
+                    break
+                tallies.check_condition(self._plan.query)
+                rows = _decode(await collect(streams), tallies.Tally)
+                answers = await self._in_thread(partial(tallies.merge, subjects, rows))
+                return self._index(definition, sources, IndexStore.create(None), None), answers
+        raise ShardMoved(f"the shards have different definitions of the index '{self._plan.index_name}'")
+
+    def _read_subjects(self) -> tallies.Subjects:
+        """Return the facets or suggestions of the query. Their set-up documents go into the question. Blocks."""
+        setups = self._question.setups
+        with closing(self._opened.database.wide_snapshot()) as documents:
+
+            def load(id: str) -> Any:
+                if id not in setups and (document := documents.get(id)) is not None:
+                    setups[id] = msgspec.json.decode(document.json)
+                return setups.get(id)
+
+            return tallies.subjects_of(self._plan.query, self._values, load)
+
+    def _common_definition(self, sources: list[Source]) -> Definition | None:
+        """Return a definition that the indexes of all shards serve, or None if only some have replaced theirs."""
+        if all(source.digest == sources[0].digest for source in sources):
+            return definition_from_json(sources[0].definition)
+        return None if self._plan.requirements is None else to_build(self._plan.requirements, ())
+
+    async def _merge_groups(self, definition: Definition, sources: list[Source], streams: list[Items]) -> _Merged:
+        condition = key_condition(self._plan.query, definition)
+        nodes = () if condition is None else walk(condition)
+        parameters = [self._values.of(node) for node in nodes if isinstance(node, Parameter)]
+        key = (self._opened.database.id, content_digest(definition), condition, msgspec.json.encode(parameters))
+        versions = tuple(source.version for source in sources)
+        merged = _kept.get(key)
+        if merged is None or merged.versions != versions:
+            batches = await collect(streams)
+            if isinstance(definition, AutoIndexDefinition):
+                parts = auto_parts(definition, _decode(batches, bytes))
+            else:
+                parts = _decode(batches, Part)
+            merge = partial(merge_parts, definition, self._opened.database, parts)
+            store, declared_fields, size_bytes = await self._in_thread(merge)
+            merged = _Merged(versions, store, declared_fields)
+            _kept.put(key, merged, max(size_bytes, KEPT_INDEX_SIZE_BYTES_MIN))
+        return merged
+
+    def _index(
+        self, definition: Definition, sources: list[Source], store: IndexStore, fields: frozenset[str] | None
+    ) -> MergedIndex:
+        index = Index(definition, self._opened.database, self._server.clock, "", store=store)
+        index.declared_fields = fields
+        if (own := self._opened.indexes.get(definition.name)) is not None:
+            index.settings = own.settings
+        return MergedIndex(index, sources)
+
+
+@asynccontextmanager
+async def _ask_all(shards: Shards, question: Question) -> AsyncIterator[tuple[list[Source], list[Items]]]:
+    """Yield the source of each shard, and the stream of its rows."""
+    json = msgspec.json.encode(question)
+    to_close: list[Items] = []
+
+    async def ask(shard: Shard) -> tuple[Source, Items]:
+        source, items = await shards.call(shard, CALL, json)
+        to_close.append(items)
+        return msgspec.convert(source, Source), items
+
+    try:
+        results = await together(map(ask, shards.map.all_shards()))
+        yield [source for source, _ in results], [items for _, items in results]
+    finally:
+        for items in to_close:
+            await close_items(items)
+
+
+async def collect(streams: list[Items]) -> list[bytes]:
+    """Return the batches of all shards, shard by shard. Raises LimitExceeded."""
+    row_count = size_bytes = 0
+
+    async def read(items: Items) -> list[bytes]:
+        nonlocal row_count, size_bytes
+        batches = []
+        async for count, batch in items:
+            row_count += count
+            size_bytes += len(batch)
+            if row_count > limits.SHARD_MERGE_ROWS_MAX or size_bytes > limits.SHARD_MERGE_SIZE_BYTES_MAX:
+                raise LimitExceeded(
+                    f"a query can merge at most {limits.SHARD_MERGE_ROWS_MAX} groups or terms of the shards "
+                    f"(SHARD_MERGE_ROWS_MAX), with {limits.SHARD_MERGE_SIZE_BYTES_MAX} bytes together "
+                    "(SHARD_MERGE_SIZE_BYTES_MAX), and this one needs more. Add a condition; for groups, on their key."
+                )
+            batches.append(batch)
+        return batches
+
+    return [batch for batches in await together(map(read, streams)) for batch in batches]
+
+
+def _decode(batches: Iterable[bytes], row_type: Any) -> Iterator[Any]:
+    decode = msgspec.msgpack.Decoder(list[row_type]).decode
+    for batch in batches:
+        jobs.check()
+        yield from decode(batch)

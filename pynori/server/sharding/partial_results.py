@@ -1,0 +1,145 @@
+"""A shard's side of a query whose results are computed from many documents: its parts of groups, or its tallies.
+
+The call returns what the shard would read, as a `Source`. The rows are read only if the caller pulls them, because it
+may have them already.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import replace
+from datetime import datetime
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from pynori.errors import IndexDoesNotExist, ShardMoved
+from pynori.indexes.definition import REPLACEMENT_PREFIX
+from pynori.indexes.feeders import content_digest
+from pynori.indexes.group_parts import auto_results, static_parts
+from pynori.indexes.tables import definition_json
+from pynori.limits import MIB
+from pynori.queries.match.index_source import OpenIndex, open_index
+from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.plan.key_conditions import key_condition
+from pynori.queries.plan.planner import Access, Plan, plan
+from pynori.queries.request import QueryRequest
+from pynori.queries.results import tallies
+from pynori.queries.scripts import QueryScripts
+from pynori.queries.service import parsed
+from pynori.queries.values import Values
+from pynori.runtime.net.calls import Streamed, encode
+from pynori.runtime.scheduling import gil, jobs
+from pynori.runtime.scheduling.jobs import Job
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.server import Server
+
+CALL: Final = "partial result"
+BATCH_SIZE_BYTES: Final = MIB // 2
+
+
+class Question(msgspec.Struct):
+    """What each shard is asked. It travels as JSON, because a parameter may be any number."""
+
+    request: QueryRequest
+    now: datetime  # so that `now()` is the same in all shards
+    setups: dict[str, Any] = {}  # the documents that facets name, by id
+    wants_newest: bool = False  # read the replacement of the index, if one is being built
+
+
+class Source(msgspec.Struct, array_like=True):
+    """The index that a shard reads."""
+
+    name: str
+    digest: int  # of its definition
+    definition: bytes  # as `definition_json` writes it
+    is_map_reduce: bool
+    version: str  # changes with the entries
+    last_etag: int  # of the documents
+    is_stale: bool
+
+
+async def plan_of(request: QueryRequest, values: Values) -> Plan:
+    return await gil.run(request.is_long, lambda: plan(parsed(request), request, values))
+
+
+async def serve(server: Server, opened: OpenDatabase, question: Question, values: Values) -> Streamed:
+    """Wait for the index of a query. Return its `Source`, followed by batches of rows in MessagePack."""
+    query_plan = await plan_of(question.request, values)
+    try:
+        index = await _open(opened, query_plan, question)
+    except IndexDoesNotExist:
+        if not await server.databases.catch_up(opened.name):
+            raise
+        index = await _open(opened, query_plan, question)
+    definition = index.index.definition
+    source = Source(
+        definition.name,
+        content_digest(definition),
+        definition_json(definition),
+        definition.is_map_reduce,
+        f"{opened.database.id} {index.index.created} {index.txn_id}",
+        opened.database.last_etag,
+        index.was_stale,
+    )
+    batches = _batches(_rows(server, opened, query_plan, values, index, question, source))
+    return Streamed(source, _from_threads(server, Job(opened.database.id), batches))
+
+
+async def _open(opened: OpenDatabase, query_plan: Plan, question: Question) -> OpenIndex:
+    indexes, needed = opened.indexes, query_plan.requirements
+    if not question.request.creates_index and needed is not None and indexes.covering(needed) is None:
+        raise IndexDoesNotExist("the query needs a new automatic index, and 'DisableAutoIndexCreation' forbids that")
+    if question.wants_newest and query_plan.access is Access.INDEX:
+        await indexes.reconcile()
+        if indexes.get(replacement := REPLACEMENT_PREFIX + query_plan.index_name) is not None:
+            query_plan = replace(query_plan, index_name=replacement)
+    return await open_index(indexes, query_plan, question.request.wait_ms)
+
+
+def _rows(
+    server: Server,
+    opened: OpenDatabase,
+    query_plan: Plan,
+    values: Values,
+    index: OpenIndex,
+    question: Question,
+    source: Source,
+) -> Iterator[Any]:
+    """Yield the results of an automatic grouping, the parts of a static one, or else tallies. Blocks."""
+    database, query = opened.database, query_plan.query
+    view = index.view()
+    with view.snapshot, database.snapshot() as documents:
+        if index.index.latest is not index.index or content_digest(index.index.definition) != source.digest:
+            raise ShardMoved(f"the index '{source.name}' was replaced while a query read it")
+        if (job := jobs.current()) is not None:
+            job.brake_with(view.snapshot.stop_after)
+        scripts = QueryScripts(query, values.parameters, documents, server.scripts, {}, database.value_of, database.id)
+        reading = IndexedQuery(query_plan, view, documents, values, scripts.find, once=False)
+        if source.is_map_reduce:
+            entries = reading.matcher.where(key_condition(query, index.index.definition))
+            yield from (auto_results if view.auto else static_parts)(view.snapshot, entries)
+        else:
+            yield from tallies.tally(reading, tallies.subjects_of(query, values, question.setups.get))
+
+
+def _batches(rows: Iterator[Any]) -> Iterator[tuple[int, bytes]]:
+    """Yield the number of rows in each batch, and an array of them."""
+    batch: list[msgspec.Raw] = []
+    size_bytes = 0
+    for row in rows:
+        batch.append(msgspec.Raw(encode(row)))
+        size_bytes += len(batch[-1])
+        if size_bytes >= BATCH_SIZE_BYTES:
+            yield len(batch), encode(batch)
+            batch = []
+            size_bytes = 0
+    if batch:
+        yield len(batch), encode(batch)
+
+
+async def _from_threads(server: Server, job: Job, batches: Iterator[Any]) -> AsyncIterator[Any]:
+    """Yield what threads take from an iterator. An unfinished generator closes its snapshots when it is dropped."""
+    while (batch := await server.query_threads.run(partial(next, batches, None), job)) is not None:
+        yield batch
