@@ -544,6 +544,8 @@ cdef int load_one(Evaluation* e, const Node* node, const FieldValue* id, const F
     code = OK if node.flags & LOAD_UNFOLLOWED else note_reference(e, id, collection)
     if code != OK or e.snapshot == NULL:
         return code
+    if collection.kind == FIELD_STRING and is_word(collection, b"@compare-exchange", 17):
+        return OK                  # its key is no id, and may fall into the bucket of another shard
     code = snapshot_find(e.snapshot, key, identifier_key(id.text, id.size, key), &item)
     if code == E_NOT_FOUND or code == E_CONFLICT:
         error_clear(&e.snapshot.txn.error)
