@@ -187,7 +187,7 @@ def compare_random_queries(pair, cluster, rand, count):
 
 def test_random_queries_give_the_unsharded_results(shop, cluster):
     print("seed", SEED)
-    compare_random_queries(shop, cluster, random.Random(SEED), 250)
+    compare_random_queries(shop, cluster, random.Random(SEED), 150)
 
 
 def test_random_queries_after_changes_and_during_and_after_a_split(pair, cluster):

@@ -1,0 +1,187 @@
+"""The indexes of a sharded database: their routes, their replacement, and what their maps may load."""
+
+import pytest
+
+from tests.sharding.databases import Refused
+from tests.waiting import wait_until
+
+BY_KIND = {"Name": "ByKind", "Maps": ["from t in docs.Things select new { t.Kind }"]}
+COUNTS = {
+    "Name": "Counts",
+    "Maps": ["from t in docs.Things select new { t.Kind, Count = 1 }"],
+    "Reduce": "from r in results group r by r.Kind into g select new { Kind = g.Key, Count = g.Sum(x => x.Count) }",
+}
+DOUBLED = {**COUNTS, "Maps": ["from t in docs.Things select new { t.Kind, Count = 2 }"]}
+OWNER = 'LoadDocument(t.Owner, "Owners").Name'
+LOADING = [
+    {"Name": "Linq", "Maps": [f"from t in docs.Things select new {{ Kind = {OWNER} }}"]},
+    {"Name": "Script", "Maps": ["map('Things', t => ({ Kind: load(t.Owner, 'Owners').Name.toString() }))"]},
+    {**COUNTS, "Maps": [f"from t in docs.Things select new {{ Kind = {OWNER}, Count = 1 }}"]},
+]
+
+
+def deploy(database, *definitions):
+    database.ask("PUT", "/admin/indexes", {"Indexes": definitions})
+
+
+def stats(database, **query):
+    return {index["Name"]: index for index in database.ask("GET", "/indexes/stats", **query)["Results"]}
+
+
+def kinds(database, index):
+    (facet,) = database.query(f"from index {index} select facet(Kind)")["Results"]
+    return {value["Range"]: value["Count"] for value in facet["Values"]}
+
+
+def one_thing_in_each_shard(database):
+    database.store({database.id_in(shard): {"Kind": "a"} for shard in range(3)})
+
+
+def test_reports_are_merged_and_commands_reach_all_shards(pair, cluster):
+    pair.store({f"things/{number}": {"Kind": f"k{number % 3}"} for number in range(30)})
+    for database in pair:
+        deploy(database, BY_KIND)
+        assert sum(kinds(database, "ByKind").values()) == 30
+    own = ("Collections", "Memory", "Shards", "MappedPerSecondRate")
+    times = ("LastIndexingTime", "LastQueryingTime", "CreatedTimestamp")
+    (merged,) = pair.same("GET", "/indexes/stats", ignored=own + times)["Results"]
+    assert sum(shard["EntriesCount"] for shard in merged["Shards"]) == merged["EntriesCount"] == 30
+    for path in ("", "/fields", "/staleness", "/errors", "/status", "/rolling"):
+        pair.same("GET", f"/indexes{path}", name="ByKind")
+    pair.same("GET", "/indexes/progress", ignored=("Collections", "ProcessedPerSecond"))
+    pair.same("GET", "/indexes/stats", name="Missing")
+    pair.same("POST", "/indexes/replace", name="ByKind")
+    assert len(pair.same("POST", "/indexes/try", BY_KIND, ignored=["Entries"])["Entries"]) == 30
+    assert pair.sharded.ask("POST", "/indexes/try", COUNTS)["IsComplete"] is False
+
+    database = pair.sharded.through(cluster.nodes[1])
+    batches = database.ask("GET", "/indexes/performance")["Results"][0]["Performance"]
+    assert {batch["ShardNumber"] for batch in batches} == {0, 1, 2}
+    database.ask("POST", "/admin/indexes/stop")
+    database.store({database.id_in(2, "things/x"): {"Kind": "k0"}})
+    assert {shard["Status"] for shard in stats(database)["ByKind"]["Shards"]} == {"Paused"}
+    (reason,) = database.ask("GET", "/indexes/staleness", name="ByKind")["StalenessReasons"]
+    assert reason.startswith("Shard 2: ")
+    database.ask("RESET", "/indexes", name="ByKind")
+    assert stats(database)["ByKind"]["EntriesCount"] == 0
+    database.ask("POST", "/admin/indexes/start")
+    assert kinds(database, "ByKind")["k0"] == 11
+    database.ask("POST", "/admin/indexes/disable", name="ByKind")
+    assert {shard["State"] for shard in stats(database)["ByKind"]["Shards"]} == {"Disabled"}
+    database.ask("DELETE", "/indexes", name="ByKind")
+    assert stats(database) == {}
+
+
+def test_the_old_index_serves_until_all_shards_have_built_its_replacement(db):
+    def count(**fields):
+        found = db.query("from index Counts", **fields)
+        return [group["Count"] for group in found["Results"]], found["IsStale"]
+
+    one_thing_in_each_shard(db)
+    deploy(db, COUNTS)
+    assert count() == ([3], False)
+    db.ask("POST", "/admin/indexes/stop", shardNumber=2)
+    deploy(db, DOUBLED)
+    wait_until(lambda: stats(db)["ReplacementOf/Counts"]["EntriesCount"] == 2)
+    assert count() == ([3], False)
+    db.ask("POST", "/indexes/replace", name="Counts", shardNumber=0)
+    assert count(WaitForNonStaleResults=False) == ([4], True)  # all shards use the new definition
+    db.ask("POST", "/admin/indexes/start")
+    wait_until(lambda: list(stats(db)) == ["Counts"])
+    assert count() == ([6], False)
+
+
+def test_an_empty_index_is_replaced_at_once_and_a_reset_can_be_cancelled(db):
+    deploy(db, {**COUNTS, "DeploymentMode": "Rolling"})
+    assert list(db.ask("GET", "/indexes/rolling")["RollingIndexes"]) == ["Counts"]
+    deploy(db, DOUBLED)
+    assert list(stats(db)) == ["Counts"]
+    one_thing_in_each_shard(db)
+    db.ask("POST", "/admin/indexes/stop")
+    db.ask("RESET", "/indexes", name="Counts", mode="SideBySide")
+    assert len(stats(db)["ReplacementOf/Counts"]["Shards"]) == 3
+    db.ask("DELETE", "/indexes", name="ReplacementOf/Counts")
+    assert list(stats(db)) == ["Counts"]
+
+
+def test_an_automatic_index_stays_until_all_shards_have_built_a_wider_one(cluster):
+    with cluster.database(3, Settings={"Indexing.TimeBeforeDeletionOfSupersededAutoIndexInSec": "0"}) as database:
+        one_thing_in_each_shard(database)
+        narrow = "from Things group by Kind select count()"
+        narrow_name = database.query(narrow)["IndexName"]
+        database.ask("POST", "/admin/indexes/stop", shardNumber=1)
+        wide = database.query(f"{narrow}, sum(Size)", WaitForNonStaleResultsTimeout="00:00:00.3")
+        assert wide["IsStale"]
+        found = database.query(narrow)
+        assert found["Results"][0]["Count"] == 3 and not found["IsStale"] and narrow_name in stats(database)
+        database.ask("POST", "/admin/indexes/start")
+        wait_until(lambda: list(stats(database)) == [wide["IndexName"]])
+
+
+def store_owned_things(database):
+    database.store({f"owners/{number}": {"Name": "ann"} for number in range(60)}, "Owners")
+    database.store({f"things/1$owners/{number}": {"Owner": f"Owners/{number}"} for number in range(60)})
+
+
+def test_maps_load_only_from_their_own_bucket(db):
+    store_owned_things(db)
+    stray = db.id_in(0)
+    strays = {f"things/{shard}${stray}": {"Owner": db.id_in(shard, "owners/")} for shard in (0, 1)}
+    db.store(strays)
+    deploy(db, *LOADING)
+    db.store({"owners/7": {"Name": "bob"}}, "Owners")
+    assert kinds(db, "Linq") == kinds(db, "Script") == {"ann": 59, "bob": 1}
+    assert [group["Count"] for group in db.query("from index Counts order by Kind")["Results"]] == [59, 1]
+    reports = db.ask("GET", "/indexes/errors")["Results"]
+    assert [{error["Document"] for error in report["Errors"]} for report in reports] == [set(strays)] * 3
+    for error in (error for report in reports for error in report["Errors"]):
+        assert "only documents of the same bucket" in error["Error"] and error["ShardNumber"] == 0
+    db.ask("DELETE", "/indexes/errors")
+    assert stats(db)["Linq"]["ErrorsCount"] == 0
+
+
+def test_a_conversion_lists_the_indexes_that_load_across_buckets(plain):
+    store_owned_things(plain)
+    plain.store({"things/2": {"Owner": "owners/3"}})
+    deploy(plain, BY_KIND, *LOADING)
+    with pytest.raises(Refused, match="not_supported_in_sharding") as refusal:
+        plain.reshard("divide", shards=2)
+    for index in LOADING:
+        assert f"the index '{index['Name']}' loads 'owners/3' for 'things/2'" in str(refusal.value)
+    plain.save({"Type": "DELETE", "Id": "things/2"})
+    plain.reshard("divide", shards=2)
+    assert kinds(plain, "Linq") == {"ann": 60}
+    assert plain.query("from index Counts")["Results"][0]["Count"] == 60
+
+
+def test_maps_follow_compare_exchange_values(db):
+    one_thing_in_each_shard(db)
+    deploy(
+        db,
+        {"Name": "Linq", "Maps": ["from t in docs.Things select new { Kind = LoadCompareExchangeValue(t.Kind) }"]},
+        {"Name": "Script", "Maps": ["map('Things', t => ({ Kind: cmpxchg(t.Kind) }))"]},
+    )
+    index = 0
+    for value in ("first", "second"):
+        index = db.ask("PUT", "/cmpxchg", {"Object": value}, key="a", index=index)["Index"]
+        wait_until(lambda value=value: kinds(db, "Linq") == kinds(db, "Script") == {value: 3})
+
+
+@pytest.mark.parametrize(
+    ("definition", "reason"),
+    [
+        ({**COUNTS, "OutputReduceToCollection": "Kinds"}, "writes its results to a collection"),
+        (
+            {**BY_KIND, "Maps": [f"from t in docs.Things select new {{ Kind = NoTracking.{OWNER} }}"]},
+            "without tracking",
+        ),
+    ],
+)
+def test_indexes_that_cannot_be_right_are_refused(pair, cluster, definition, reason):
+    with pytest.raises(Refused, match=reason):
+        deploy(pair.sharded, definition)
+    with pytest.raises(Refused, match=reason):
+        cluster.create(2, Indexes={definition["Name"]: definition})
+    deploy(pair.plain, definition)
+    with pytest.raises(Refused, match=reason):
+        pair.plain.reshard("divide", shards=2)
