@@ -180,6 +180,11 @@ class BlockingReads:
     ) -> list[ForeignRow]:
         return self._wait_for(self.neighbours.imports.read_rows(id, read, arguments, options))
 
+    def ask(self, topic: str, id: str, *values: Any) -> Any:
+        """Return the result of a script's question about another shard's document."""
+        question = msgspec.json.encode((topic, id, *values)).decode()
+        return msgspec.json.decode(self._wait_for(self.neighbours.ask(id, question)))
+
     def _wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
         import asyncio  # an embedded database opens without it
 

@@ -5,23 +5,19 @@ Any other id is an error even if the shard happens to hold it, because a split w
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from contextlib import closing
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from pynori_core.documents import id_bucket
 
 from pynori.errors import PynoriError, WrongShard
-from pynori.indexes.extension_feeder import ExtensionFeeder, owner_of
 from pynori.indexes.feeding import MapItem
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
     from pynori_core.expressions import Program
 
-    from pynori.documents.database import Database
-    from pynori.indexes.index import Index
     from pynori.indexes.maps import MapInput, Mapped, Maps
 
 RULE: Final = "an index of a sharded database can load only documents of the same bucket"
@@ -54,7 +50,7 @@ class SameBucketMaps:
                 _, loaded = self._run([document], collection, snapshot, as_rows)
             else:
                 continue
-            if loaded and (stray := _first_stray(_owner(document), loaded)) is not None:
+            if loaded and (stray := first_stray(_owner(document), loaded)) is not None:
                 outcomes[number] = _refusal(_owner(document), f"'{stray[:200]}'")
         return outcomes
 
@@ -92,7 +88,8 @@ def _owner(document: MapInput) -> str:
     return str(msgspec.json.decode(document.json)["DocumentId"]) if isinstance(document, MapItem) else document.id
 
 
-def _first_stray(owner: str, loaded: Sequence[str]) -> str | None:
+def first_stray(owner: str, loaded: Sequence[str]) -> str | None:
+    """Return the first of some ids that is not in the bucket of a document."""
     bucket = id_bucket(owner)
     return next((id for id in loaded if id_bucket(id) != bucket), None)
 
@@ -102,23 +99,3 @@ def _refusal(owner: str, loaded: str) -> WrongShard:
         f"{RULE}, but '{owner[:200]}' loads {loaded}. Keep them together with '$' in an id, as in "
         "'orders/1$customers/1', or copy the fields into the document."
     )
-
-
-def find_load_across_buckets(index: Index, database: Database) -> tuple[str, str] | None:
-    """Return a document of an unsharded database, and an id of another bucket that it loads in an index. Blocks."""
-    with closing(database.snapshot()) as documents:
-        for owner, loaded in _loads(index):
-            stray = _first_stray(owner, loaded)
-            if stray is not None and documents.head(owner) is not None:
-                return owner, stray
-    return None
-
-
-def _loads(index: Index) -> Iterator[tuple[str, list[str]]]:
-    if index.references is None:
-        return
-    with index.read() as snapshot:
-        for key, loaded in index.references.all():
-            owner = owner_of(snapshot, key) if isinstance(index.feeder, ExtensionFeeder) else key
-            if owner is not None:
-                yield owner, loaded

@@ -224,6 +224,7 @@ def test_a_condition_on_the_count_applies_to_whole_groups(shop):
         "from index Fields select facet(Unknown)",
         "from index Sums where Unknown = 1",
         "from index Missing",
+        "from index Sums as g order by Company select { Likes: counter('orders/' + g.Count, 'Likes') }",
         "from index Fields select facet(id('setups/none'))",
         *(f"from index Fields select facet(id('setups/{number}'))" for number in range(6)),
     ],
@@ -238,6 +239,9 @@ def test_streams_and_queries_in_the_url(shop):
     same_query(shop, text)
     shop.same("GET", "/queries", ignored=OF_ONE_RUN, query=text, start=1, pageSize=3)
     assert shop.same("POST", "/streams/queries", {"Query": text}, OF_ONE_RUN)["Results"]
+    assert shop.same("POST", "/queries/page", {"Query": text})["Results"]
+    shop.same("POST", "/queries/page", {"Query": "from Orders group by At select count()"})
+    shop.same("POST", "/queries/values", {"Query": "from index Sums where Count > 30 select Company as Value"})
     tables = [database.send("GET", "/streams/queries", query=text, format="csv").body for database in shop]
     assert tables[0] == tables[1] and tables[0].count(b"\n") > 3
 

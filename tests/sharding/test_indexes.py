@@ -1,7 +1,15 @@
 """The indexes of a sharded database: their routes, their replacement, and what their maps may load."""
 
-import pytest
+import asyncio
+from types import SimpleNamespace
 
+import pytest
+from pynori_core.index import IndexStore
+
+from pynori.errors import Unavailable
+from pynori.indexes.group_parts import PartWriter, static_parts
+from pynori.orchestrator.instance import ShardInstance
+from pynori.server.parts.shard_indexes import ShardIndexes
 from tests.sharding.databases import Refused
 from tests.waiting import wait_until
 
@@ -116,6 +124,44 @@ def test_an_automatic_index_stays_until_all_shards_have_built_a_wider_one(cluste
         assert found["Results"][0]["Count"] == 3 and not found["IsStale"] and narrow_name in stats(database)
         database.ask("POST", "/admin/indexes/start")
         wait_until(lambda: list(stats(database)) == [wide["IndexName"]])
+
+
+@pytest.mark.parametrize(
+    ("is_current", "unused_on_b_ms", "is_unused"),
+    [(True, 20, True), (True, 5, False), (True, None, False), (False, 20, False)],
+)
+def test_an_automatic_index_is_unused_only_if_all_members_tell_a_serving_shard_so(
+    is_current, unused_on_b_ms, is_unused
+):
+    async def send(member, name, arguments):
+        if member.node == "B" and unused_on_b_ms is None:
+            raise Unavailable("down")
+        return unused_on_b_ms if member.node == "B" else 20
+
+    shard = SimpleNamespace(name="db$0", group_id="id", members=["A", "B"], is_current=is_current)
+    instance = ShardInstance.__new__(ShardInstance)
+    instance.shard = shard
+    instance.shards = SimpleNamespace(map=SimpleNamespace(shards=[shard]), network=SimpleNamespace(send=send))
+    others = ShardIndexes(SimpleNamespace(neighbours=instance), print)
+    assert asyncio.run(others.is_unused_everywhere(SimpleNamespace(name="Auto/Things"), 10)) is is_unused
+
+
+def test_the_stored_form_of_the_parts_of_groups():
+    group = "0000000000000001"
+    golden = {
+        f"part/{group}": b'\x92\xc4\x03"a"\x91\xc4\x02{}',
+        "hidden": b"\x91\xad0000000000000",
+        "hidden/0000000000000": b"\x91\xb00000000000000001",
+    }
+    with IndexStore.create(None) as store:
+        for rows, stored in [([b"{}"], golden), ([], dict.fromkeys(golden) | {"hidden": b"\x90"})]:
+            with store.write() as writer:
+                parts = PartWriter(writer)
+                parts.put(group, b'"a"', rows, has_entries=False)
+                parts.finish()
+            with store.read() as snapshot:
+                assert {key: snapshot.meta(key) for key in golden} == stored
+                assert list(static_parts(snapshot, snapshot.all())) == ([(b'"a"', rows)] if rows else [])
 
 
 def store_owned_things(database):

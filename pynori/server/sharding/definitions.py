@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import closing
 from typing import Any, Final
 
 from pynori.cluster.model.shardable import index_refusals
+from pynori.documents.database import Database
 from pynori.errors import NotSupportedInSharding, OperationFailed
+from pynori.indexes.extension_feeder import ExtensionFeeder, owner_of
 from pynori.indexes.index import Index
-from pynori.indexes.shard_loads import RULE, find_load_across_buckets
+from pynori.indexes.shard_loads import RULE, first_stray
 from pynori.server.databases.databases import Databases
 from pynori.server.tasks.in_shards import task_refusals
 
@@ -40,7 +43,7 @@ async def check_loads(record: Mapping[str, Any], databases: Databases, node_tag:
     for index in filter(_loads_documents, opened.indexes.all()):
         if not await index.wait_non_stale(None, INDEX_WAIT_S if index.may_run else 0):
             reasons.append(f"the index '{index.name}' loads documents and is stale, so its loads cannot be checked")
-        elif found := await asyncio.to_thread(find_load_across_buckets, index.latest, opened.database):
+        elif found := await asyncio.to_thread(_find_load_across_buckets, index.latest, opened.database):
             reasons.append(f"the index '{index.name}' loads '{found[1]}' for '{found[0]}', but {RULE}")
     _refuse(record, reasons)
 
@@ -52,6 +55,26 @@ def _may_load(definition: Mapping[str, Any]) -> bool:
 
 def _loads_documents(index: Index) -> bool:
     return index.feeder is not None and bool(index.feeder.loaded_collections)
+
+
+def _find_load_across_buckets(index: Index, database: Database) -> tuple[str, str] | None:
+    """Return a document of an unsharded database, and an id of another bucket that it loads in an index. Blocks."""
+    with closing(database.snapshot()) as documents:
+        for owner, loaded in _loads(index):
+            stray = first_stray(owner, loaded)
+            if stray is not None and documents.head(owner) is not None:
+                return owner, stray
+    return None
+
+
+def _loads(index: Index) -> Iterator[tuple[str, list[str]]]:
+    if index.references is None:
+        return
+    with index.read() as snapshot:
+        for key, loaded in index.references.all():
+            owner = owner_of(snapshot, key) if isinstance(index.feeder, ExtensionFeeder) else key
+            if owner is not None:
+                yield owner, loaded
 
 
 def _refuse(record: Mapping[str, Any], reasons: list[str]) -> None:

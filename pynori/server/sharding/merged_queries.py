@@ -6,7 +6,7 @@ for as long as the indexes of the shards do not change.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator
+from collections.abc import AsyncIterator, Hashable, Iterable, Iterator
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
 from functools import partial
@@ -18,6 +18,8 @@ from pynori_core.index import IndexStore
 
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
+from pynori.documents.database import Database
+from pynori.documents.script_extensions import ANSWERS
 from pynori.errors import LimitExceeded, ShardMoved
 from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.feeders import content_digest
@@ -29,15 +31,13 @@ from pynori.orchestrator.shards import Shards, together
 from pynori.queries.match.found import Found
 from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.indexed import IndexedQuery
-from pynori.queries.match.view import IndexView
 from pynori.queries.plan.key_conditions import key_condition
 from pynori.queries.plan.planner import Plan, selects_by_terms
 from pynori.queries.request import QueryRequest
 from pynori.queries.results import tallies
 from pynori.queries.results.by_terms import Answers, Finished, finished_rows
 from pynori.queries.results.execution import Execution
-from pynori.queries.running import RunningQuery
-from pynori.queries.service import PlannedQuery, reads_cluster_state
+from pynori.queries.service import WHOLE_QUERY, PlannedQuery, Stages, reads_cluster_state
 from pynori.queries.threads import leave_the_loop
 from pynori.queries.timings import span, timings_of
 from pynori.queries.values import CompareExchange, Values
@@ -47,8 +47,7 @@ from pynori.runtime.net.calls import Items, close_items
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.server import Server
-from pynori.server.sharding.partial_results import CALL, Question, Source, plan_of
+from pynori.server.sharding.partial_results import CALL, Host, Question, Source, plan_of
 
 KEPT_INDEX_SIZE_BYTES_MIN: Final = limits.MIB  # with which even the smallest merged index counts in the cache
 
@@ -86,27 +85,24 @@ class MergedQuery(PlannedQuery):
 
     answers: Answers | None  # the facets or suggestions, unless they are made of the merged groups
 
-    def begin(self) -> Execution:
+    def begin(self, stages: Stages = WHOLE_QUERY) -> Execution:
         leave_the_loop()
-        return super().begin()
+        answers = {topic: partial(self._ask, topic) for topic in ANSWERS}
+        return super().begin(stages._replace(open_documents=Database.wide_snapshot, answers=answers))
 
-    def _execution(
-        self,
-        view: IndexView | None,
-        documents: DocumentSnapshot,
-        running_query: RunningQuery,
-        close: Callable[[], None],
-    ) -> Execution:
-        if (reads := self._database.blocking_reads()) is not None:
-            documents.elsewhere = reads.read
-        return super()._execution(view, documents, running_query, close)
+    def _ask(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
+        """Return the result of a script's question about the extensions of a document of any shard."""
+        reads = self._database.blocking_reads()
+        if reads is None or reads.holds(id):
+            return ANSWERS[topic](snapshot, id, *values)
+        return reads.ask(topic, id, *values)
 
     def _through_terms(self, indexed: IndexedQuery) -> tuple[Found, Finished]:
         return super()._through_terms(indexed) if self.answers is None else finished_rows(indexed, self.answers)
 
 
 async def plan_merged_query(
-    server: Server, opened: OpenDatabase, request: QueryRequest, compare_exchange: CompareExchange, raft_index: int
+    server: Host, opened: OpenDatabase, request: QueryRequest, compare_exchange: CompareExchange, raft_index: int
 ) -> PlannedQuery:
     """Do what `plan_query` does, for all shards of the database of an instance."""
     clock = server.clock
@@ -135,7 +131,7 @@ async def plan_merged_query(
     return planned
 
 
-async def merged_groups(server: Server, opened: OpenDatabase, index_name: str) -> Index:
+async def merged_groups(server: Host, opened: OpenDatabase, index_name: str) -> Index:
     """Return an index in memory with all groups of a map-reduce index."""
     request = QueryRequest(f"from index {msgspec.json.encode(index_name).decode()}")
     values = Values({}, server.clock.now())
@@ -146,13 +142,15 @@ async def merged_groups(server: Server, opened: OpenDatabase, index_name: str) -
 class Merge:
     """Asks all shards for their partial results of one query, and merges them."""
 
-    def __init__(self, server: Server, opened: OpenDatabase, request: QueryRequest, plan: Plan, values: Values) -> None:
+    def __init__(self, server: Host, opened: OpenDatabase, request: QueryRequest, plan: Plan, values: Values) -> None:
         self._server = server
         self._opened = opened
         self._plan = plan
         self._values = values
         self._question = Question(request, values.now)
-        self._shards = server.sharding.shards(opened.name)
+        if opened.shard.instance is None:
+            raise ShardMoved(f"database '{opened.name}' is not sharded any more")
+        self._shards = opened.shard.instance.shards
         self._in_thread = partial(server.query_threads.run, job=Job(opened.database.id))
 
     async def run(self) -> tuple[MergedIndex, Answers | None]:

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 import msgspec
 
@@ -19,6 +19,7 @@ from pynori.indexes.definition import REPLACEMENT_PREFIX
 from pynori.indexes.feeders import content_digest
 from pynori.indexes.group_parts import auto_results, static_parts
 from pynori.indexes.tables import definition_json
+from pynori.js.scripts import Scripts
 from pynori.limits import MIB
 from pynori.queries.match.index_source import OpenIndex, open_index
 from pynori.queries.match.indexed import IndexedQuery
@@ -28,15 +29,26 @@ from pynori.queries.request import QueryRequest
 from pynori.queries.results import tallies
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.service import parsed
+from pynori.queries.threads import QueryThreads
 from pynori.queries.values import Values
+from pynori.runtime.clock import Clock
 from pynori.runtime.net.calls import Streamed, encode
 from pynori.runtime.scheduling import gil, jobs
 from pynori.runtime.scheduling.jobs import Job
+from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.server import Server
 
 CALL: Final = "partial result"
 BATCH_SIZE_BYTES: Final = MIB // 2
+
+
+class Host(Protocol):
+    """What these queries need of the server."""
+
+    clock: Clock
+    databases: Databases
+    query_threads: QueryThreads
+    scripts: Scripts
 
 
 class Question(msgspec.Struct):
@@ -64,7 +76,7 @@ async def plan_of(request: QueryRequest, values: Values) -> Plan:
     return await gil.run(request.is_long, lambda: plan(parsed(request), request, values))
 
 
-async def serve(server: Server, opened: OpenDatabase, question: Question, values: Values) -> Streamed:
+async def serve(server: Host, opened: OpenDatabase, question: Question, values: Values) -> Streamed:
     """Wait for the index of a query. Return its `Source`, followed by batches of rows in MessagePack."""
     query_plan = await plan_of(question.request, values)
     try:
@@ -99,7 +111,7 @@ async def _open(opened: OpenDatabase, query_plan: Plan, question: Question) -> O
 
 
 def _rows(
-    server: Server,
+    server: Host,
     opened: OpenDatabase,
     query_plan: Plan,
     values: Values,
@@ -139,7 +151,7 @@ def _batches(rows: Iterator[Any]) -> Iterator[tuple[int, bytes]]:
         yield len(batch), encode(batch)
 
 
-async def _from_threads(server: Server, job: Job, batches: Iterator[Any]) -> AsyncIterator[Any]:
+async def _from_threads(server: Host, job: Job, batches: Iterator[Any]) -> AsyncIterator[Any]:
     """Yield what threads take from an iterator. An unfinished generator closes its snapshots when it is dropped."""
     while (batch := await server.query_threads.run(partial(next, batches, None), job)) is not None:
         yield batch
