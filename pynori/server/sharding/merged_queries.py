@@ -6,7 +6,7 @@ for as long as the indexes of the shards do not change.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Hashable, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator
 from contextlib import asynccontextmanager, closing
 from dataclasses import dataclass
 from functools import partial
@@ -87,7 +87,7 @@ class MergedQuery(PlannedQuery):
 
     def begin(self, stages: Stages = WHOLE_QUERY) -> Execution:
         leave_the_loop()
-        answers = {topic: partial(self._ask, topic) for topic in ANSWERS}
+        answers: dict[str, Callable[..., Any]] = {topic: partial(self._ask, topic) for topic in ANSWERS}
         return super().begin(stages._replace(open_documents=Database.wide_snapshot, answers=answers))
 
     def _ask(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
