@@ -17,8 +17,9 @@ import msgspec
 from pynori.cluster.model import sharding
 from pynori.cluster.model.lineage import common_vector, entries_of
 from pynori.cluster.model.sharding import Shard, ShardMap, State
-from pynori.errors import PynoriError
+from pynori.errors import PynoriError, WrongShard
 from pynori.orchestrator.shards import Instance, Shards, together
+from pynori.runtime import log
 
 FENCE_S: Final = 2.0  # for which requests may be held back
 LOOK_S: Final = 0.2  # between two looks at the copy
@@ -97,6 +98,8 @@ async def _catch_up(shards: Shards, target: Shard, vector: str, wait_s: float) -
     """Have a target count a change vector as received, and wait for its indexes."""
     try:
         await shards.network.send(Instance.of(target, target.members[0]), "take over", (vector, wait_s))
+    except WrongShard as error:
+        raise CannotFinish(error.message) from error
     except PynoriError as error:
         raise NotReady(f"{target.title} is not ready: {error.message}") from error
 
@@ -142,6 +145,7 @@ class Resharding:
             await check_nearly_current(self._shards, shard_map)
             await self._fence_and_switch()
         except CannotFinish as error:
+            log.error("sharding", f"the resharding is cancelled: {error}", db=self._shards.database)
             await self._command("cancel", at=self._now(), why=f"Failed: {error}")
         return True
 

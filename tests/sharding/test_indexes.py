@@ -1,6 +1,7 @@
 """The indexes of a sharded database: their routes, their replacement, and what their maps may load."""
 
 import asyncio
+import random
 from types import SimpleNamespace
 
 import pytest
@@ -198,6 +199,20 @@ def test_a_conversion_lists_the_indexes_that_load_across_buckets(plain):
     plain.reshard("divide", shards=2)
     assert kinds(plain, "Linq") == {"ann": 60}
     assert plain.query("from index Counts")["Results"][0]["Count"] == 60
+
+
+def test_a_conversion_is_cancelled_if_a_load_across_buckets_is_written_meanwhile(plain):
+    store_owned_things(plain)
+    deploy(plain, LOADING[0])
+    plain.store(
+        {f"texts/{number}": {"Text": random.Random(number).randbytes(100_000).hex()} for number in range(20)}, "Texts"
+    )
+    server = plain.server
+    started = server.ask("POST", "/admin/resharding/divide", name=plain.name, shards=2, bytesPerSecond=1_000)
+    plain.store({"things/2": {"Owner": "owners/3"}})
+    server.ask("POST", "/admin/resharding/rate", name=plain.name, bytesPerSecond=0)
+    wait_until(lambda: server.ask("GET", "/operations/state", id=started["OperationId"])["Status"] == "Faulted")
+    assert kinds(plain, "Linq") == {"ann": 61}
 
 
 def test_maps_follow_compare_exchange_values(db):

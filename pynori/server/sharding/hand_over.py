@@ -6,9 +6,10 @@ import shutil
 
 from pynori_core.documents import EMPTY_FRAME, add_frame
 
-from pynori.cluster.model.sharding import ShardMap, State
+from pynori.cluster.model.sharding import ORIGINAL, ShardMap, State
 from pynori.cluster.state import ClusterState
-from pynori.errors import OperationFailed, with_our_errors
+from pynori.errors import OperationFailed, WrongShard, with_our_errors
+from pynori.indexes.shard_loads import RULE
 from pynori.orchestrator.resharding import Report
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard_feeds import feeds
@@ -56,6 +57,16 @@ async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:
         await database.apply_batch(batch)
     await opened.indexes.reconcile()
     await opened.indexes.wait_for_save(database.last_etag, None, (), wait_s)
+    if vector and any(source.number == ORIGINAL for source in instance.shards.map.sources):
+        _refuse_loads_across_buckets(opened)
+
+
+def _refuse_loads_across_buckets(opened: OpenDatabase) -> None:
+    """Raise WrongShard if documents that were written during a conversion would drop out of an index."""
+    for index in opened.indexes.all():
+        for error in index.errors:
+            if RULE in error.error:
+                raise WrongShard(f"the index '{index.name}' would lose a document: {error.error}")
 
 
 async def release_if_done(opened: OpenDatabase, shard_map: ShardMap, state: ClusterState) -> None:
