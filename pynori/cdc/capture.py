@@ -105,7 +105,7 @@ class Capture:
         loader = Loader(session, writer, roots, self._sparing)
         writer.fetch, writer.after_commit, writer.is_repeat = loader.fetch, lambda: None, False
         slot = self.activity.slot = self._free_slot(session)
-        state, writer.expected = read_state(writer.database, plan.name)
+        state, writer.expected = read_state(writer.holdings, plan.name)
         self.activity.phase = "loading"
         if state is not None and (state.slot_name, state.generation) == (plan.names.slot, plan.generation):
             self._check_continuity(session, replication, slot, state)

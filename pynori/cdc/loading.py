@@ -10,10 +10,11 @@ from pynori import limits
 from pynori.cdc import plain
 from pynori.cdc.assembly import orphans_prefix
 from pynori.cdc.catalog import SourceChanged, json_text
+from pynori.cdc.holdings import Mark
 from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values, document_id, sql_names
 from pynori.cdc.plain import Piece
 from pynori.cdc.state import CollectionState, TableState
-from pynori.cdc.stored import count_documents, delete_all, documents, key_of_document, may_have_former_key
+from pynori.cdc.stored import delete_all, documents, key_of_document, may_have_former_key
 from pynori.cdc.validity import SHARED, Sparing
 from pynori.cdc.writer import REFUSALS, Writer
 from pynori.errors import Conflict, OperationFailed, StatementFailed
@@ -62,18 +63,18 @@ class Loader:
                 continue
             check_row_security(table)
             self._lock(table)
-            earlier_etag = None
+            earlier = None
             if table is root:
-                earlier_etag = self._etag_of_earlier_documents(root, progress)
+                earlier = self._mark_of_earlier_documents(root, progress)
                 self._begin(root, collection, progress)
             self._load_table(table, progress)
             if table is root and collection.sweep is not None:
-                self._sweep(root, collection.sweep[1])
-                self._warn_of_former_keys(root, collection.sweep[1])
+                self._sweep(root, collection.sweep)
+                self._warn_of_former_keys(root, collection.sweep)
                 collection.is_reload, collection.sweep = False, None
-            elif table is root and earlier_etag is not None:
-                self._warn_of_leftovers(root, earlier_etag)
-                self._warn_of_former_keys(root, earlier_etag)
+            elif table is root and earlier is not None:
+                self._warn_of_leftovers(root, earlier)
+                self._warn_of_former_keys(root, earlier)
             progress.initial_load_completed = True
             writer.commit()
 
@@ -156,46 +157,46 @@ class Loader:
         `collection.sweep` is the database's id and its last etag at that start. Documents that are still no newer at
         the end are leftovers. Etags hold on one instance only, so on another one the reload starts again.
         """
-        database = self._writer.database
-        if collection.is_reload and (collection.sweep is None or collection.sweep[0] != database.id):
-            collection.sweep, progress.last_key_values = (database.id, database.last_etag), None
+        holdings = self._writer.holdings
+        if collection.is_reload and (collection.sweep is None or not holdings.knows(collection.sweep)):
+            collection.sweep, progress.last_key_values = holdings.mark(), None
         if progress.last_key_values is None and not self._writer.is_shared(root):
             delete_all(self._writer, [orphans_prefix(root)])
 
-    def _sweep(self, root: MappedTable, etag: int) -> None:
-        """Delete the documents that a reload has not written since `etag`. In a shared collection, only warn."""
+    def _sweep(self, root: MappedTable, mark: Mark) -> None:
+        """Delete the documents that a reload has not written since a mark. In a shared collection, only warn."""
         writer, dropped = self._writer, frozenset(root.walk())
         if not writer.is_shared(root):
-            for keys in self._leftovers(root, etag):
+            for keys in self._leftovers(root, mark):
                 writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in keys])
-        elif any(self._leftovers(root, etag)):
+        elif any(self._leftovers(root, mark)):
             self._sparing.note(writer, root, f"a reload has kept the documents without a row, since {SHARED}")
 
-    def _etag_of_earlier_documents(self, root: MappedTable, progress: TableState) -> int | None:
-        """Return the etag up to which documents are older than this load.
+    def _mark_of_earlier_documents(self, root: MappedTable, progress: TableState) -> Mark | None:
+        """Return the mark up to which documents are older than this load.
 
         Return None if the collection is empty, or if the load has written some of its documents already.
         """
-        database = self._writer.database
-        if progress.last_key_values is None and count_documents(database, f"{root.collection}/", 1):
-            return database.last_etag
+        holdings = self._writer.holdings
+        if progress.last_key_values is None and holdings.count(f"{root.collection}/", 1):
+            return holdings.mark()
         return None
 
-    def _warn_of_leftovers(self, root: MappedTable, etag: int) -> None:
+    def _warn_of_leftovers(self, root: MappedTable, mark: Mark) -> None:
         """Warn of documents for which a first load has found no row. They are not the task's, so they stay."""
         if root.definition.on_delete.ignore_deletes or self._writer.is_shared(root):
             return
-        if count := sum(map(len, self._leftovers(root, etag))):
+        if count := sum(map(len, self._leftovers(root, mark))):
             self._sparing.note(self._writer, root, f"the first load has found no row for {count} of its documents")
 
-    def _warn_of_former_keys(self, root: MappedTable, etag: int) -> None:
+    def _warn_of_former_keys(self, root: MappedTable, mark: Mark) -> None:
         """Warn of documents whose ids seem to come from an earlier mapping of the key.
 
         They are never deleted, since they may also be the application's.
         """
         if self._writer.is_shared(root):
             return
-        pages = documents(self._writer.database, f"{root.collection}/", etag)
+        pages = documents(self._writer.holdings, f"{root.collection}/", mark)
         ids = (id for page in pages for id, body in page if may_have_former_key(root, id, body))
         if (example := next(ids, None)) is not None:
             reason = (
@@ -204,10 +205,10 @@ class Loader:
             )
             self._sparing.note(self._writer, root, reason)
 
-    def _leftovers(self, root: MappedTable, etag: int) -> Iterator[list[Key]]:
-        """Yield pages of the keys of the documents that a load has not written since an etag."""
+    def _leftovers(self, root: MappedTable, mark: Mark) -> Iterator[list[Key]]:
+        """Yield pages of the keys of the documents that a load has not written since a mark."""
         failed = {id.lower() for id in self._writer.failures}
-        for page in documents(self._writer.database, f"{root.collection}/", etag):
+        for page in documents(self._writer.holdings, f"{root.collection}/", mark):
             keys = (key_of_document(root, id, body) for id, body in page if id.lower() not in failed)
             yield [key for key in keys if key]
 
@@ -229,7 +230,7 @@ class Loader:
         if progress.last_key_values is not None:
             last = ", ".join(map(self._session.literal, progress.last_key_values))
             condition = f"({sql_names(table.place_columns)}) {'>' if table.is_unique else '>='} ({last})"
-        is_plain = plain.is_plain(table)
+        is_plain = plain.is_plain(table) and not writer.holdings.can_lose_parts  # only `write` knows a commit's keys
         # The commit under way, its piece, and the key that `progress` had before that piece.
         running: tuple[Future[int], Piece, list[str] | None] | None = None
         for piece in self._read(table, condition, _PLAIN_BATCH_COUNT if is_plain else 1):

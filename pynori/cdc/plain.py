@@ -66,7 +66,7 @@ def new_items(table: MappedTable, piece: Piece) -> Items | None:
 
 def with_items(database: Database, table: MappedTable, items: Items) -> Batch | None:
     """The documents with these items at the end of their arrays."""
-    with suppress(EngineError, msgspec.DecodeError, RecursionError), closing(database.snapshot()) as snapshot:
+    with suppress(EngineError, msgspec.DecodeError, RecursionError), closing(database.wide_snapshot()) as snapshot:
         batch, size_bytes = Batch(), 0
         for id, new in items.items():
             stored = snapshot.get(id)

@@ -8,12 +8,12 @@ import msgspec
 
 from pynori.cdc.catalog import why_unusable
 from pynori.cdc.definition import Sink
+from pynori.cdc.holdings import Holdings
 from pynori.cdc.loading import check_row_security
 from pynori.cdc.mapping import MappedTable, RowFailed, Values, bind, document_id, encode, sql_names
 from pynori.cdc.setup import plan_setup
 from pynori.cdc.slots import Names, has_failover_slots, read_slot
 from pynori.cdc.workspace import Draft, Workspace
-from pynori.documents.database import Database
 from pynori.documents.view import can_be_stored
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.sql.postgresql import Session
@@ -31,7 +31,7 @@ class Selection(msgspec.Struct, rename="pascal"):
     max_rows: int | None = None
 
 
-def preview(session: Session, database: Database, sink: Sink, selection: Selection) -> dict[str, Any]:
+def preview(session: Session, holdings: Holdings, sink: Sink, selection: Selection) -> dict[str, Any]:
     """Blocks. Raises: PynoriError."""
     source = selection.source_table_schema or "public", selection.source_table_name or ""
     definition = next((each for each in sink.tables if each.source == source), None)
@@ -54,7 +54,7 @@ def preview(session: Session, database: Database, sink: Sink, selection: Selecti
         raise InvalidArgument("No row found in the source table for the supplied primary-key values.")
     warning = "A test maps only the root row and runs its scripts. Linked and embedded tables are left out."
     return {
-        "Results": [_result(database, table, row, selection.operation == "Delete") for row in rows],
+        "Results": [_result(holdings, table, row, selection.operation == "Delete") for row in rows],
         "Errors": [],
         "Warnings": [warning] if definition.embedded_tables or definition.linked_tables else [],
     }
@@ -84,8 +84,8 @@ def check_source(session: Session, sink: Sink, names: Names) -> dict[str, Any]:
     return {"Success": True, "Error": None, "CompletedTables": titles, "Warnings": warnings, "Statements": statements}
 
 
-def _result(database: Database, table: MappedTable, values: Values, is_delete: bool) -> dict[str, Any]:
-    on_delete, space, row = table.definition.on_delete, Workspace(database, is_test=True), table.row_json(values)
+def _result(holdings: Holdings, table: MappedTable, values: Values, is_delete: bool) -> dict[str, Any]:
+    on_delete, space, row = table.definition.on_delete, Workspace(holdings, is_test=True), table.row_json(values)
     script = on_delete.patch if is_delete else table.definition.patch
     draft, failure = Draft("", None, ""), None
     try:

@@ -6,8 +6,8 @@ import msgspec
 
 from pynori.cdc.fingerprints import Fingerprint
 from pynori.cdc.history import History
+from pynori.cdc.holdings import Holdings
 from pynori.cdc.slots import parse_lsn
-from pynori.documents.database import Database
 from pynori.errors import DocumentConflict, OperationFailed
 
 STATES = "@cdc-states"
@@ -29,7 +29,7 @@ class CollectionState(msgspec.Struct, rename="pascal"):
     digest: str  # of the mapping with which it was loaded; "": it has to be loaded again
     since_lsn: str = "0/0"  # its load has seen all transactions that were committed before
     is_reload: bool = False  # documents of rows that are gone have yet to be deleted
-    sweep: tuple[str, int] | None = None  # a database id, and its etag before the reload
+    sweep: tuple[str, int] | None = None  # the `Mark` from before the reload
     fingerprints: list[Fingerprint] | msgspec.UnsetType = msgspec.UNSET  # of its tables, parents first
     staleness: tuple[int, str] | msgspec.UnsetType = msgspec.UNSET  # the task's count of discards then, and the reason
 
@@ -58,17 +58,17 @@ def state_id(name: str) -> str:
     return f"{STATES}/{name}"
 
 
-def read_state(database: Database, name: str) -> tuple[State | None, str | None]:
+def read_state(holdings: Holdings, name: str) -> tuple[State | None, str | None]:
     """With the change vector that the next write expects. Of a conflict it takes the version that has come furthest.
 
     Raises: OperationFailed.
     """
     id = state_id(name)
     try:
-        stored = database.get(id)
+        stored = holdings.get(id)
         texts, expected = ([], "") if stored is None else ([stored.json], stored.change_vector)
     except DocumentConflict:
-        return _furthest(id, [each.json for each in database.conflicts(id) if each.json is not None]), None
+        return _furthest(id, [version.json for version in holdings.conflicts(id)]), None
     return _furthest(id, texts), expected
 
 

@@ -5,17 +5,15 @@ from __future__ import annotations
 import itertools
 import re
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing
 
 from pynori_core.documents import Batch
 
 from pynori import limits
 from pynori.cdc.assembly import ORPHANS, PLACE, orphans_prefix
+from pynori.cdc.holdings import Holdings, Mark
 from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, decode, key_parts_in
 from pynori.cdc.state import state_id
 from pynori.cdc.writer import Writer
-from pynori.documents.database import Database
-from pynori.errors import with_our_errors
 from pynori.text.filters import lower
 
 _KEY_PART = re.compile(r"/((?:[^/\\]|\\.)*)", re.DOTALL)
@@ -23,27 +21,18 @@ _GENERATED_ID = re.compile(r".*/\d+-[A-Z]{1,4}")
 _ESCAPE = re.compile(r"\\(.)", re.DOTALL)
 
 
-def documents(database: Database, prefix: str, etag_max: int | None = None) -> Iterator[list[tuple[str, Body]]]:
+def documents(holdings: Holdings, prefix: str, until: Mark | None = None) -> Iterator[list[tuple[str, Body]]]:
     """Yield pages of the ids and bodies of the documents whose ids have a prefix.
 
-    No snapshot is held between two pages. Documents that were written after `etag_max` are left out.
+    No snapshot is held between two pages. Documents that were written after the mark `until` are left out.
     """
-    after: str | None = ""
-    while after is not None:
-        page, after = _page(database, prefix, after, etag_max)
-        yield page
+    for page in holdings.pages(prefix, until):
+        yield [(id, decode(json)) for id, json in page]
 
 
 def key_in_id(root: MappedTable, id: str) -> Key:
     """Return the key that an id spells after the name of the collection."""
     return tuple(_ESCAPE.sub(r"\1", part) for part in _KEY_PART.findall(id, len(root.collection)))
-
-
-@with_our_errors
-def count_documents(database: Database, prefix: str, count_max: int) -> int:
-    """Count the documents whose ids have a prefix, up to a bound."""
-    with closing(database.snapshot()) as snapshot:
-        return sum(1 for _ in snapshot.by_prefix(prefix, count=count_max))
 
 
 def key_of_document(root: MappedTable, id: str, body: Body) -> Key | None:
@@ -79,14 +68,14 @@ def truncate(writer: Writer, root: MappedTable, oids: set[int]) -> None:
         if table.definition.on_delete.ignore_deletes and not table.definition.on_delete.patch:
             continue
         prefixes = [f"{root.collection}/", orphans_prefix(root)]
-        for page in itertools.chain.from_iterable(documents(writer.database, prefix) for prefix in prefixes):
+        for page in itertools.chain.from_iterable(documents(writer.holdings, prefix) for prefix in prefixes):
             places = (keys for id, body in page for keys in _places(table, id, body))
             writer.write([Change(table, {}, keys, is_delete=True, dropped=dropped) for keys in places])
 
 
 def delete_all(writer: Writer, prefixes: Sequence[str]) -> None:
     """Delete all documents whose ids have one of the prefixes, in one commit for each page."""
-    for page in itertools.chain.from_iterable(documents(writer.database, prefix) for prefix in prefixes):
+    for page in itertools.chain.from_iterable(documents(writer.holdings, prefix) for prefix in prefixes):
         if page:
             batch = Batch()
             for id, _ in page:
@@ -103,13 +92,11 @@ def refresh_conflicts(
     again. In a collection that another sink fills too, a document is the task's only if `has_row` finds its row.
     """
     shared = {root for root in roots if writer.is_shared(root)}
-    database, after = writer.database, ""
-    while len(writer.state.refreshing) < limits.CDC_REFRESH_DOCUMENTS_MAX and (
-        ids := database.conflicted(after, limits.CONFLICTS_STEP)
-    ):
+    holdings, after = writer.holdings, ""
+    while len(writer.state.refreshing) < limits.CDC_REFRESH_DOCUMENTS_MAX and (ids := holdings.conflicted(after)):
         after, batch = ids[-1], Batch()
         for id in ids:
-            bodies = [decode(version.json) for version in database.conflicts(id) if version.json is not None]
+            bodies = [decode(version.json) for version in holdings.conflicts(id)]
             for root, body in itertools.product(roots, bodies):
                 if id.startswith(orphans_prefix(root)):
                     writer.schedule_refresh(root, tuple(body["@metadata"][PLACE][1][0]))
@@ -120,22 +107,6 @@ def refresh_conflicts(
                         writer.schedule_refresh(root, key)
         if len(batch) or lower(state_id(writer.state.configuration_name)) in map(lower, ids):
             writer.commit(batch)
-
-
-@with_our_errors
-def _page(
-    database: Database, prefix: str, after: str, etag_max: int | None
-) -> tuple[list[tuple[str, Body]], str | None]:
-    """Return one page of `documents`, and the id after which the next begins, or None after the last page."""
-    page, size_bytes = [], 0
-    with closing(database.snapshot()) as snapshot:
-        for count, document in enumerate(snapshot.by_prefix(prefix, start_after=after), 1):
-            if etag_max is None or document.etag <= etag_max:
-                page.append((document.id, decode(document.json)))
-                size_bytes += document.size_bytes
-            if count >= limits.CDC_BATCH_ROWS_MAX or size_bytes >= limits.CDC_BATCH_SIZE_BYTES:
-                return page, document.id
-    return page, None
 
 
 def _is_of(root: MappedTable, body: Body) -> bool:

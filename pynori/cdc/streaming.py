@@ -320,7 +320,7 @@ class Stream:
         if now_ms - self._written_ms >= limits.CDC_IDLE_CONFIRM_PERIOD_MS:
             self._keep_up()
         is_check_due = now_ms - self._checked_ms >= limits.CDC_CHECK_PERIOD_MS
-        before, self._conflict_count = self._conflict_count, writer.database.conflict_count
+        before, self._conflict_count = self._conflict_count, writer.holdings.conflict_count()
         if self._conflict_count and (is_check_due or self._conflict_count != before):
             refresh_conflicts(writer, self._roots, self._loader.has_row)
         while writer.state.refreshing and self._visibility.is_complete():

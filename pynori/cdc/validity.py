@@ -11,7 +11,6 @@ from pynori.cdc.assembly import orphans_prefix
 from pynori.cdc.fingerprints import Observation
 from pynori.cdc.mapping import MappedTable
 from pynori.cdc.state import State
-from pynori.cdc.stored import count_documents
 from pynori.cdc.writer import Writer
 from pynori.runtime import log
 from pynori.sql.postgresql import Session
@@ -92,7 +91,7 @@ def _why_stale_in_version_1_0(writer: Writer, table: MappedTable) -> str:
     """
     if len(table.source.published_members) > 1:
         return "the rows of the tables that inherit from it are missing"
-    has_orphans = table.has_free_scale and count_documents(writer.database, orphans_prefix(table.root), 1)
+    has_orphans = table.has_free_scale and writer.holdings.count(orphans_prefix(table.root), 1)
     if table.casts or table.link_casts or has_orphans:
         return "its keys print differently from those that refer to them"
     return ""

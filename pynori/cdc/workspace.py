@@ -11,22 +11,20 @@ from dataclasses import dataclass, field
 from functools import partial
 
 import msgspec
+from pynori_core.base import ConflictError
 from pynori_core.documents import Batch, DocumentSnapshot, guid
 
 from pynori import limits
+from pynori.cdc.holdings import Content, Holdings
 from pynori.cdc.mapping import Body, RowFailed, decode, encode
-from pynori.documents.attachments import delete_attachment, find_attachment
-from pynori.documents.contents import read_content
-from pynori.documents.database import Database
+from pynori.documents.attachments import delete_attachment
 from pynori.documents.kinds import ExtensionCommand, Flag
 from pynori.documents.patch import PatchScript, patch_realm
-from pynori.documents.script_extensions import ANSWERS, answer, ordered
+from pynori.documents.script_extensions import ordered
 from pynori.documents.view import can_be_stored, key
 from pynori.errors import BadRequest, DocumentConflict, JavaScriptError, with_our_errors
 from pynori.js.bridge import QUESTION, NewIds, ScriptOutcome, call_all, document_input
 from pynori.text.filters import lower
-
-Content = tuple[bytes, str]  # the bytes of an attachment, and its content type
 
 
 @dataclass(slots=True)
@@ -57,9 +55,10 @@ class Workspace:
     Its methods block. After RowFailed it is in an unknown state.
     """
 
-    def __init__(self, database: Database, *, is_test: bool = False) -> None:
+    def __init__(self, holdings: Holdings, *, is_test: bool = False) -> None:
         """Create an empty workspace. is_test: keep the output of scripts, and ignore their other writes."""
-        self.database = database
+        self.database = holdings.database
+        self._holdings = holdings
         self.size_bytes = 0  # of what it has read
         self.output: list[str] = []
         self._is_test = is_test
@@ -82,11 +81,9 @@ class Workspace:
         """Return the content of a draft's attachment, whether new or stored, or None if it has no such attachment."""
         if name in draft.attachments:
             return draft.attachments[name]
-        with closing(self.database.snapshot()) as snapshot:
-            if (attachment := find_attachment(snapshot, draft.id, name)) is None:
-                return None
-            self.size_bytes += attachment.content.size_bytes
-            return read_content(snapshot, attachment.content), attachment.content_type
+        content = self._holdings.attachment(draft.id, name)
+        self.size_bytes += 0 if content is None else len(content[0])
+        return content
 
     def patch(self, draft: Draft, source: str, row: bytes, old: bytes) -> None:
         """Run a script on a draft, and apply its other writes. row, old: the JSON of `$row` and `$old`."""
@@ -148,9 +145,9 @@ class Workspace:
     def _read(self, id: str) -> Draft:
         """Read a document into a new draft. One that is in conflict counts as changed, so that it is written."""
         try:
-            stored = self.database.get(id)
+            stored = self._holdings.get(id)
         except DocumentConflict:
-            versions = [version for version in self.database.conflicts(id) if version.json is not None]
+            versions = self._holdings.conflicts(id)
             json = max(versions, key=lambda version: version.last_modified).json if versions else None
             draft = Draft(id, decode(json) if json else None, None, is_changed=True)
         else:
@@ -175,7 +172,7 @@ class Workspace:
             new_ids = NewIds(number, database.node_tag, guid(), database.id_separator)
             script_input = document_input(document, draft.id, script.arguments, new_ids=new_ids)
             try:
-                with closing(database.snapshot()) as snapshot:
+                with closing(database.wide_snapshot()) as snapshot:
                     load = partial(self._load, snapshot)
                     (outcome,) = call_all(database.scripts, program, [script_input], load, database.value_of)
             except (JavaScriptError, msgspec.DecodeError) as error:
@@ -191,12 +188,13 @@ class Workspace:
     def _load(self, snapshot: DocumentSnapshot, name: str) -> bytes | None:
         """Answer a script's request for a document or its extensions. A draft wins over the stored document."""
         if name.startswith(QUESTION):
-            return answer(snapshot, name, ANSWERS)
+            return self._holdings.answer(snapshot, name)
         with suppress(BadRequest):  # no document has such an id
             if (draft := self._drafts.get(key(name))) is not None:
                 return None if draft.body is None else encode(draft.body)
-            stored = snapshot.get(name)
-            if stored is None and (newest := snapshot.newest(name)) is not None and newest.kind == "CONFLICT":
+            try:
+                stored = snapshot.get(name, conflict_raises=True)
+            except ConflictError:
                 body = self._read(name).body
                 return None if body is None else encode(body)
             return None if stored is None else stored.json

@@ -9,16 +9,17 @@ from contextlib import closing
 from dataclasses import dataclass
 from typing import Any, Protocol, TypeVar
 
+import msgspec
 from pynori_core.documents import Batch
 
 from pynori import limits
 from pynori.cdc.assembly import Assembly, Fetch
+from pynori.cdc.holdings import Content, Holdings
 from pynori.cdc.mapping import Change, Key, MappedTable, RowFailed, document_id
 from pynori.cdc.setup import Alteration
 from pynori.cdc.state import State, state_id
-from pynori.cdc.workspace import Content, Workspace
+from pynori.cdc.workspace import Workspace
 from pynori.documents.attachments import put_attachment
-from pynori.documents.database import Database
 from pynori.documents.uploads import Uploads
 from pynori.errors import (
     BadRequest,
@@ -89,10 +90,11 @@ class Writer:
     """
 
     def __init__(
-        self, database: Database, clock: Clock, surroundings: Surroundings, failures: dict[str, FailedRow]
+        self, holdings: Holdings, clock: Clock, surroundings: Surroundings, failures: dict[str, FailedRow]
     ) -> None:
         """Create the writer. This must be called on the event loop, to which it hands its commits."""
-        self.database, self.clock, self.surroundings, self.failures = database, clock, surroundings, failures
+        self.database, self.clock, self.surroundings, self.failures = holdings.database, clock, surroundings, failures
+        self.holdings = holdings
         self.interrupt = Interrupt()
         self.state = State("")
         self.expected: str | None = None  # the change vector of the state document, until it is first written
@@ -117,7 +119,7 @@ class Writer:
         # The next commit takes about `count` changes from `start` on. `tries` counts its concurrency errors.
         start, count, tries, may_split = 0, len(changes), 0, False
         while start < len(changes):
-            space, end = Workspace(self.database), start
+            space, end = Workspace(self.holdings), start
             assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
             may_split = may_split or (start > 0 and _is_within(changes, start))  # the transaction is split already
             try:
@@ -133,7 +135,7 @@ class Writer:
                 for table, id in assembly.unrecognized.items():
                     self.warn_of_unrecognized(table, id)
                 advance(end)
-                self.commit(space.batch(leaves_tombstones=self.is_repeat), list(space.uploads()))
+                self.commit(space.batch(leaves_tombstones=self.is_repeat), list(space.uploads()), changes[start:end])
                 self.row_count += end - start
                 start, count, tries, may_split = end, 2 * count, 0, False
             except ConcurrencyError:
@@ -154,13 +156,28 @@ class Writer:
                         self.commit()
             self.check_failures()
 
-    def commit(self, batch: Batch | None = None, uploads: Sequence[tuple[str, str, Content]] = ()) -> None:
-        self.finish(self.begin(Batch() if batch is None else batch, uploads))
+    def commit(
+        self,
+        batch: Batch | None = None,
+        uploads: Sequence[tuple[str, str, Content]] = (),
+        changes: Sequence[Change] = (),
+    ) -> None:
+        self.finish(self.begin(Batch() if batch is None else batch, uploads, changes))
 
-    def begin(self, batch: Batch, uploads: Sequence[tuple[str, str, Content]] = ()) -> concurrent.futures.Future[int]:
+    def begin(
+        self, batch: Batch, uploads: Sequence[tuple[str, str, Content]] = (), changes: Sequence[Change] = ()
+    ) -> concurrent.futures.Future[int]:
         """Start to commit a batch with the present state. Pass the result to `finish` before the next commit begins."""
         self._report(self._reported | self.failures)  # a failure is stored before the state passes its row
-        return self._start(self._commit(batch, uploads, self.state.json()))
+        return self._start(self._commit(batch, uploads, self._state_with(changes).json()))
+
+    def _state_with(self, changes: Sequence[Change]) -> State:
+        """Return the state to store with some changes. If a part of them can be lost, the next run refreshes all."""
+        if not self.holdings.can_lose_parts:
+            return self.state
+        keys = ((change.table.collection, _root_key(change)) for change in changes)
+        written = [(collection, key) for collection, key in keys if key is not None]
+        return msgspec.structs.replace(self.state, refreshing=list(dict.fromkeys([*self.state.refreshing, *written])))
 
     def finish(self, commit: concurrent.futures.Future[int]) -> None:
         """Wait for a commit that `begin` has started, and report the progress."""
@@ -257,11 +274,13 @@ class Writer:
             await self.surroundings.confirm_responsible()
             self.interrupt.check()
             try:
-                return (await self.database.submit(batch))[-1].etag
+                results = await self.database.submit(batch)
             except ConcurrencyError as error:
                 if error.document_id == id:
                     raise Unavailable("another member has advanced the task meanwhile") from None
                 raise
+        await self.holdings.settle()
+        return results[-1].etag
 
 
 def _is_within(changes: Sequence[Change], end: int) -> bool:

@@ -23,10 +23,16 @@ Progress = Mapping[str, Any]  # of one script of an ETL task: `Progress` of `ser
 _ETL_LISTS = ("RavenEtls", "SqlEtls", "OlapEtls", "QueueEtls")
 
 
-def inherit_positions(view: View, sources: Sequence[Shard], target: Shard, task_ids: Sequence[str]) -> None:
-    """Give a target the subscriptions of its sources, and the progress of the ETL tasks with these status ids."""
+def inherit_positions(
+    view: View, sources: Sequence[Shard], target: Shard, task_ids: Sequence[str], sink_ids: Sequence[str]
+) -> None:
+    """Give a target the subscriptions of its sources, and the statuses with these ids of ETL tasks and CDC sinks."""
     _inherit_subscriptions(view, sources, target)
     statuses = dict(view.get(STATUSES, target.name.lower()) or {})
+    for source in sources:
+        if source.is_first and target.is_first:
+            stored = view.get(STATUSES, source.name.lower()) or {}
+            statuses |= {id: stored[id] for id in sink_ids if id in stored}
     for id in task_ids:
         by_source = [(view.get(STATUSES, source.name.lower()) or {}).get(id, {}) for source in sources]
         for script in sorted({script for status in by_source for script in status}):
@@ -36,10 +42,9 @@ def inherit_positions(view: View, sources: Sequence[Shard], target: Shard, task_
         view.put(STATUSES, target.name.lower(), statuses)
 
 
-def etl_tasks_of(record: Record) -> list[Mapping[str, Any]]:
-    """Return the outgoing ETL tasks of a record."""
-    listed = [task for name in _ETL_LISTS if isinstance(record.get(name), list) for task in record[name]]
-    return [task for task in all_tasks(record) if task in listed]
+def etl_tasks_of(record: Record, list_names: Sequence[str] = _ETL_LISTS) -> list[Mapping[str, Any]]:
+    """Return the outgoing ETL tasks of a record, or the tasks in some other lists."""
+    return list(all_tasks({name: record.get(name) for name in list_names}))
 
 
 def copy_subscriptions(view: View, source_name: str, target_name: str) -> None:

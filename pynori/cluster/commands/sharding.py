@@ -185,12 +185,14 @@ def _hand_down(
 ) -> None:
     """Give the targets the lineage of their sources, and the positions of their subscriptions and tasks."""
     sources = [_extend_lineage(view, source, instance_ids[source.name], index) for source in sources]
-    task_ids = [str(status_id(task)) for task in inheritance.etl_tasks_of(view.record(sources[0].name))]
+    record = view.record(sources[0].name)
+    task_ids = [str(status_id(task)) for task in inheritance.etl_tasks_of(record)]
+    sink_ids = [str(status_id(task)) for task in inheritance.etl_tasks_of(record, ["CdcSinks"])]
     for target in targets:
         parents = [source for source in sources if sharding.intersection(source.buckets, target.buckets)]
         _extend_lineage(view, target, [id for parent in parents for id in parent.lineage], index)
         if parents:
-            inheritance.inherit_positions(view, parents, target, task_ids)
+            inheritance.inherit_positions(view, parents, target, task_ids, sink_ids)
         else:
             inheritance.copy_subscriptions(view, sources[0].name, target.name)
 

@@ -76,6 +76,11 @@ class Shard:
         return self.state in (State.SERVING, State.FENCED)
 
     @property
+    def is_first(self) -> bool:
+        """Whether it has the first bucket. That shard does the work that only one may do."""
+        return contains(self.buckets, 0)
+
+    @property
     def title(self) -> str:
         """The shard as messages name it."""
         if self.number == ORIGINAL:

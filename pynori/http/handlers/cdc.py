@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pynori.cluster.commands.task_statuses import status_id
-from pynori.cluster.model.records import group_id
+from pynori.cluster.model.records import values_id
 from pynori.errors import BadRequest, InvalidArgument, OperationFailed
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
@@ -36,7 +36,7 @@ async def put(request: Request) -> Response:
     if string := CDC_SINK.connection_string(record, task):
         await asyncio.to_thread(source_address, string, request.server.databases.etl_folders)
     await asyncio.to_thread(_compile, request.server.databases.find(request.database_name).database, task)
-    postgres, group = task.get("Postgres") or {}, group_id(record)
+    postgres, group = task.get("Postgres") or {}, values_id(record)
     task.pop(STATE_NAME, None)
     earlier = next(
         (stored_task for stored_task in CDC_SINK.tasks(record) if stored_task["TaskId"] == task["TaskId"]), None
@@ -79,12 +79,13 @@ async def schema(request: Request) -> Response:
 async def test(request: Request) -> Response:
     """Return the documents that some rows of a table would become, and write nothing."""
     from pynori.cdc.preview import Selection, preview
+    from pynori.server.tasks.etl.cdc_shards import holdings_of
 
-    body, database = request.json_object(), request.server.databases.find(request.database_name).database
+    body, holdings = request.json_object(), holdings_of(request.server.databases.find(request.database_name).database)
     try:
         selection, sink = msgspec.convert(body, Selection, strict=False), _sink(body)
         result = await _at_source(
-            request, body, body["Configuration"], lambda session: preview(session, database, sink, selection)
+            request, body, body["Configuration"], lambda session: preview(session, holdings, sink, selection)
         )
     except (BadRequest, OperationFailed, msgspec.ValidationError) as error:
         result = {"Results": [], "Errors": [str(error)], "Warnings": []}
@@ -120,7 +121,7 @@ def _planned_names(request: Request, configuration: Mapping[str, Any], sink: Sin
     record = record_of(request)
     for task in CDC_SINK.tasks(record):
         if task["Name"] == configuration.get("Name"):
-            return names_of(task, group_id(record), status_id(task))
+            return names_of(task, values_id(record), status_id(task))
     return Names(sink.postgres.slot_name or "pynori_cdc_s_new", sink.postgres.publication_name or "pynori_cdc_p_new")
 
 

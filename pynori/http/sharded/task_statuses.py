@@ -20,7 +20,8 @@ from pynori.http.handlers.subscriptions import TASK_TYPE as SUBSCRIPTION
 from pynori.http.sharded.orchestrator import Orchestrator
 from pynori.orchestrator.shards import Instance, together
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.tasks.responsible import responsible_node
+from pynori.server.tasks.etl.kinds import CDC_SINK
+from pynori.server.tasks.responsible import cdc_sink_ids, responsible_node
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
 
 CONNECTIONS: Final = "task connections"
@@ -31,13 +32,13 @@ _ADDED: Final = ("LoadSuccesses", "TransformationErrors", "LoadErrors", "LagDocu
 
 
 async def list_all(orchestrator: Orchestrator) -> Response:
-    listing = await orchestrator.json(orchestrator.any_shard())
+    listing = await orchestrator.json(_describing_shard(orchestrator))
     await _add_states(orchestrator, listing["OngoingTasks"])
     return json_response(listing)
 
 
 async def get(orchestrator: Orchestrator) -> Response:
-    response = await orchestrator.whole(orchestrator.any_shard())
+    response = await orchestrator.whole(_describing_shard(orchestrator))
     if response.status != 200:
         return response
     task = msgspec.json.decode(response.body)
@@ -45,11 +46,22 @@ async def get(orchestrator: Orchestrator) -> Response:
     return json_response(task)
 
 
+def _describing_shard(orchestrator: Orchestrator) -> Shard:
+    """Return any shard, unless there are CDC sinks, of which only the first shard knows."""
+    record = orchestrator.request.server.state.records.shared(orchestrator.map.record_name)
+    return orchestrator.map.owner(0) if cdc_sink_ids(record) else orchestrator.any_shard()
+
+
+def _runs_in(shard: Shard, task: Json) -> bool:
+    return shard.is_first or task["TaskType"] != CDC_SINK.name
+
+
 async def _add_states(orchestrator: Orchestrator, tasks: Sequence[Json]) -> None:
     """Give tasks their state in the whole database, and in `Shards` that in each shard."""
     running = [task for task in tasks if task["TaskType"] != "Backup" and task["TaskState"] != "Disabled"]
     by_shard = await together(_states_in(orchestrator, shard, running) for shard in orchestrator.map.shards)
-    for task, states in zip(running, zip(*by_shard, strict=True), strict=True):
+    for task, of_all in zip(running, zip(*by_shard, strict=True), strict=True):
+        states = [state for shard, state in zip(orchestrator.map.shards, of_all, strict=True) if _runs_in(shard, task)]
         worst = max(states, key=lambda state: (state["Error"] is not None, _rank(state["TaskConnectionStatus"])))
         task |= {"TaskConnectionStatus": worst["TaskConnectionStatus"], "Error": worst["Error"], "Shards": states}
     for task in tasks:
@@ -109,7 +121,7 @@ async def statistics(orchestrator: Orchestrator) -> Response:
     """Return the statistics of ETL tasks, added up over all shards."""
     request = orchestrator.request
     query = urlencode({"name": request.texts("name"), "lag": "false"}, doseq=True)
-    tasks = (await orchestrator.json(orchestrator.any_shard(), query=query))["Results"]
+    tasks = (await orchestrator.json(_describing_shard(orchestrator), query=query))["Results"]
     shards = orchestrator.map.all_shards()
     by_shard = await together(_statistics_in(orchestrator, shard, tasks) for shard in shards)
     for task in tasks:
@@ -117,7 +129,8 @@ async def statistics(orchestrator: Orchestrator) -> Response:
             key = task["TaskId"], script["TransformationName"]
             if any(key not in own for own in by_shard):
                 raise ShardMoved(f"not all shards have followed a change of the task '{task['TaskName']}'")
-            script["Statistics"] = shown_to(request, _added_up(shards, [own[key] for own in by_shard]))
+            parts = [own[key] for shard, own in zip(shards, by_shard, strict=True) if _runs_in(shard, task)]
+            script["Statistics"] = shown_to(request, parts[0] if len(parts) == 1 else _added_up(shards, parts))
     return json_response({"Results": tasks})
 
 

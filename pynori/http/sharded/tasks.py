@@ -7,6 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
+from pynori import limits
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import InvalidArgument
@@ -15,11 +16,12 @@ from pynori.http.sharded import task_statuses
 from pynori.http.sharded.forwarding import shard_request
 from pynori.http.sharded.orchestrator import Orchestrator
 from pynori.http.sharded.rules import ANY_SHARD, DEFINITION, Rules, change_definition, own, refused, until_followed
+from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
+from pynori.server.tasks.etl.kinds import CDC_SINK, etl_task_named
 
-_NO_CDC: Final = refused("cannot have a CDC sink, which keeps its position in step with the documents of one group")
 _NO_VERIFICATION: Final = refused(
-    "cannot verify an ETL task, because no shard can tell whether a row of the target belongs to another one"
+    "cannot verify an ETL task or a CDC sink, because each shard can compare only its own documents"
 )
 
 
@@ -27,6 +29,31 @@ def register(server: Server) -> None:
     """Add the calls that these routes make on the shards."""
     server.sharding.calls.register(task_statuses.CONNECTIONS, task_statuses.serve_connections)
     server.sharding.calls.register(task_statuses.STATISTICS, task_statuses.serve_statistics)
+    server.sharding.calls.register("cdc read", _serve_cdc_read)
+    server.sharding.calls.register("cdc replicated", _serve_cdc_replicated)
+
+
+async def _serve_cdc_read(opened: OpenDatabase, name: str, *arguments: Any) -> Any:
+    from pynori.server.tasks.etl.cdc_shards import serve_read  # only a server with a sink needs the package
+
+    return await serve_read(opened.database, name, *arguments)
+
+
+async def _serve_cdc_replicated(opened: OpenDatabase, count: int) -> None:
+    await opened.replication.wait_for_replicas(
+        opened.database.last_etag, count, limits.PEER_RESPONSE_WAIT_MS, throw=True
+    )
+
+
+async def _define_on(orchestrator: Orchestrator, shard: Shard) -> Answer:
+    answer = await settle(orchestrator.forward(shard))
+    await until_followed(orchestrator)
+    return answer
+
+
+async def _on_first_shard(orchestrator: Orchestrator) -> Answer:
+    """The response names the node of a CDC sink, which only the first shard runs."""
+    return await _define_on(orchestrator, orchestrator.map.owner(0))
 
 
 def _test_script(orchestrator: Orchestrator) -> Reply:
@@ -35,13 +62,15 @@ def _test_script(orchestrator: Orchestrator) -> Reply:
 
 
 async def _retry(orchestrator: Orchestrator) -> Answer:
-    """Only the shard of a document knows whether it has failed."""
+    """Only the shard of a document, or that of a CDC sink, knows whether the document has failed."""
     id = orchestrator.request.text("documentid")
     if not id:
         return await change_definition(orchestrator)
-    answer = await settle(orchestrator.forward(orchestrator.map.shard_of(id)))
-    await until_followed(orchestrator)
-    return answer
+    record = orchestrator.request.server.state.records.shared(orchestrator.map.record_name)
+    kind, _ = etl_task_named(record, orchestrator.request.required("configurationname"))
+    return await _define_on(
+        orchestrator, orchestrator.map.owner(0) if kind is CDC_SINK else orchestrator.map.shard_of(id)
+    )
 
 
 async def _from_record(orchestrator: Orchestrator, shard: Shard) -> Any:
@@ -85,10 +114,10 @@ async def _replication_links(orchestrator: Orchestrator) -> Response:
 _TEST: Final = own(_test_script, "by id")
 
 RULES: Rules = {
-    "PUT /admin/cdc-sink": _NO_CDC,
-    "POST /admin/cdc-sink/dry-run": _NO_CDC,
+    "PUT /admin/cdc-sink": own(_on_first_shard, "definition"),
+    "POST /admin/cdc-sink/dry-run": ANY_SHARD,
     "POST /admin/cdc-sink/schema": ANY_SHARD,
-    "POST /admin/cdc-sink/test": _NO_CDC,
+    "POST /admin/cdc-sink/test": ANY_SHARD,
     "PUT /admin/etl": DEFINITION,
     "RESET /admin/etl": DEFINITION,
     "POST /admin/etl/olap/test": _TEST,

@@ -180,9 +180,8 @@ class JoinedChanges:
             self._client.send(CACHE_CHANGE)
 
     def _pass_on(self, link: _Link, report: Report) -> None:
-        is_first = link.shard.buckets[0][0] == 0
         for message in report.messages:
-            if is_first or not message.endswith(_OF_DEFINITIONS):
+            if link.shard.is_first or not message.endswith(_OF_DEFINITIONS):
                 self._client.send(message)
         self._note(report.position)
         link.done_count = report.command_count

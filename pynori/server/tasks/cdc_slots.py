@@ -17,7 +17,7 @@ from pynori import limits
 from pynori.cluster.commands.cdc_slots import KEY
 from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.consensus.store import Changed
-from pynori.cluster.model.records import group_id
+from pynori.cluster.model.records import values_id
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError
 from pynori.etl.folders import Folders
@@ -86,10 +86,11 @@ class CdcSlots(Service):
         return {key: entry for key, entry in registered_slots(self._state).items() if not self._has_task(key, entry)}
 
     def _has_task(self, key: str, entry: Entry) -> bool:
-        if not self._state.records.has(entry["Database"]):
+        name = self._state.sharded.record_name(entry["Database"])
+        if not self._state.records.has(name):
             return False
-        record = self._state.records.shared(entry["Database"])
-        return any(slot_key(group_id(record), status_id(task)) == key for task in record.get("CdcSinks") or ())
+        record = self._state.records.shared(name)
+        return any(slot_key(values_id(record), status_id(task)) == key for task in record.get("CdcSinks") or ())
 
     async def forget(self, slot: str) -> None:
         """Give up dropping the slots of this name, and remove their connection strings. Raises: InvalidArgument."""

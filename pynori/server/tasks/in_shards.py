@@ -26,10 +26,6 @@ def _refusals(list_name: str, task: Definition) -> list[str]:
     return _REFUSALS[list_name](task) if list_name in _REFUSALS else []
 
 
-def _cdc_refusals(task: Definition) -> list[str]:
-    return [f"the CDC sink '{task['Name']}' keeps its position in step with one group's documents, and not with shards"]
-
-
 def _parquet_refusals(task: Definition) -> list[str]:
     """All files of a table in format 2 have the same columns, on which independent shards cannot agree."""
     if (task.get("FormatVersion") or 1) == 1:
@@ -45,4 +41,4 @@ def _parquet_refusals(task: Definition) -> list[str]:
     ]
 
 
-_REFUSALS = {"CdcSinks": _cdc_refusals, "OlapEtls": _parquet_refusals}
+_REFUSALS = {"OlapEtls": _parquet_refusals}

@@ -10,7 +10,7 @@ from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, guard_index
 from pynori.cluster.model.database_topology import is_retired, task_runner
 from pynori.cluster.model.records import all_tasks, instances
-from pynori.cluster.model.sharding import State, state_of
+from pynori.cluster.model.sharding import Shard, State, is_shard, state_of
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, StoredDocument
 from pynori.parts.runner import Host, Task
@@ -24,6 +24,11 @@ def runs_tasks(record: Mapping[str, Any]) -> bool:
     return state_of(record) in (State.SERVING, State.FENCED)
 
 
+def cdc_sink_ids(record: Mapping[str, Any]) -> set[int]:
+    """Return the ids of the tasks that only the first shard of a sharded database runs."""
+    return {task["TaskId"] for task in all_tasks({"CdcSinks": record.get("CdcSinks")})}
+
+
 def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
     """The tag of the member that does a task; "" when nobody can.
 
@@ -34,6 +39,8 @@ def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
     members: list[str] = sorted(record["Topology"]["Members"])
     mentors = {task["TaskId"]: task.get("MentorNode") or "" for task in all_tasks(record)}
     if not members or task_id not in mentors or not runs_tasks(record):
+        return ""
+    if is_shard(record) and not Shard.of(record).is_first and task_id in cdc_sink_ids(record):
         return ""
     is_pinned = any(task["TaskId"] == task_id and task.get("PinToMentorNode") for task in all_tasks(record))
     topology, mentor = record["Topology"], mentors[task_id]

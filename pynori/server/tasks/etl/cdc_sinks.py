@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import Future
 from contextlib import closing, suppress
@@ -13,17 +14,18 @@ from pynori import limits
 from pynori.cdc.assembly import ORPHANS, orphans_prefix_of
 from pynori.cdc.capture import Capture, Plan
 from pynori.cdc.definition import parse_sink
+from pynori.cdc.holdings import Holdings
 from pynori.cdc.loading import ROW_SECURITY_ADVICE
 from pynori.cdc.mapping import Key
 from pynori.cdc.setup import Alteration
 from pynori.cdc.slots import OWNER, Names, names_of, parse_lsn, read_slot
 from pynori.cdc.state import State, read_state, state_id
-from pynori.cdc.stored import count_documents
 from pynori.cdc.streaming import Activity
 from pynori.cdc.undo import undo_harmful
 from pynori.cdc.writer import FailedRow, TooManyFailures, Writer
 from pynori.cluster.commands.task_statuses import status_id
-from pynori.errors import InvalidArgument, PynoriError, Unavailable
+from pynori.cluster.model.sharding import plain_name
+from pynori.errors import InvalidArgument, PynoriError, ShardUnavailable, Unavailable
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.parts.fields import TEXT, typed
@@ -31,8 +33,8 @@ from pynori.parts.runner import Task
 from pynori.runtime.clock import wire_time
 from pynori.runtime.problems import Problem, Severity
 from pynori.server.tasks.cdc_slots import alterations_of, registered_slots, slot_key, with_alterations
+from pynori.server.tasks.etl.cdc_shards import ShardedHoldings, holdings_of
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, Site
-from pynori.server.tasks.in_shards import check_sharded_task
 from pynori.server.tasks.responsible import ClusterHost
 from pynori.sql.addresses import TITLES, SqlAddress, parse_address
 from pynori.sql.connections import require_driver
@@ -85,9 +87,10 @@ class CdcSink(Pipeline):
         super().__init__(site, task, "", string)
         self.title = f"the CDC sink '{task['Name']}'"
         self._string, self._host = string, ClusterHost(site.database, site.state, site.clock)
-        self._slot_key = slot_key(site.group_id, status_id(task))
+        self._slot_key = slot_key(site.database_id, status_id(task))
         self._state_name: str = task.get(STATE_NAME) or task["Name"]
         self._activity = Activity()
+        self._holdings = Holdings(site.database)  # of the last run
         self._is_running = False
         self._measuring: asyncio.Future[None] | None = None
         self._measured_ms = -float("inf")
@@ -97,8 +100,6 @@ class CdcSink(Pipeline):
     async def run(self) -> None:
         """Run the capture. If too many documents fail, stay idle until the pipeline is replaced."""
         progress, self.is_working = self.stored(), False
-        if self.site.database.neighbours is not None:
-            check_sharded_task("CdcSinks", self.task)
         # The stored failures are dropped if a user has asked to discard them since they were saved.
         kept_failures = progress.failures if progress.discards == self.discards else []
         failures = {failure.document_id: _failed_row(failure) for failure in kept_failures}
@@ -110,7 +111,8 @@ class CdcSink(Pipeline):
             is_reset=entry is not None and entry["Generation"] != self.generation, has_run=bool(progress.position),
             discards=self.discards,
         )  # fmt: skip
-        writer = Writer(self.site.database, self.site.clock, self, failures)
+        self._holdings = holdings_of(self.site.database)
+        writer = Writer(self._holdings, self.site.clock, self, failures)
         if len(kept_failures) != len(progress.failures):
             await self.report(failures, 0, progress.position.get("LastLsn", ""))
         capture = Capture(plan, writer)
@@ -140,7 +142,7 @@ class CdcSink(Pipeline):
         before = registered_slots(state).get(self._slot_key)
         kept = [alteration for alteration in alterations_of(before) if alteration.oid not in gone_oids]
         entry = {
-            "Database": self.site.database.name, "Slot": names.slot, "Publication": names.publication,
+            "Database": plain_name(self.site.database.name), "Slot": names.slot, "Publication": names.publication,
             "Generation": self.generation if before is None else before["Generation"],
             "ConnectionString": self._string["ConnectionString"], "FactoryName": self._string.get("FactoryName"),
         }  # fmt: skip
@@ -171,6 +173,9 @@ class CdcSink(Pipeline):
         return frozenset(lower(table.collection_name) for task in others for table in parse_sink(task).tables)
 
     async def replicated_etag(self) -> int | None:
+        if isinstance(self._holdings, ShardedHoldings):
+            await self._holdings.settle()
+            return sys.maxsize if self._holdings.can_lose_parts else None
         state = self.site.state
         topology = state.records.shared(self.site.database.name)["Topology"] if self._has_task() else {}
         if not topology:
@@ -199,7 +204,7 @@ class CdcSink(Pipeline):
 
     def read_state(self) -> State | None:
         """Return the state of this generation, if the instance has one. Raises: OperationFailed."""
-        state, _ = read_state(self.site.database, self._state_name)
+        state, _ = read_state(Holdings(self.site.database), self._state_name)
         return state if state is not None and state.generation == self.generation else None
 
     async def refresh(self, documents: list[tuple[str, Key]]) -> None:
@@ -303,17 +308,20 @@ class CdcSink(Pipeline):
         return records.shared(name).get("CdcSinks") or () if records.has(name) else ()
 
     def _names(self) -> Names:
-        return names_of(self.task, self.site.group_id, status_id(self.task))
+        return names_of(self.task, self.site.database_id, status_id(self.task))
 
     async def _count_orphans(self) -> None:
         """Count the stand-ins for missing parent rows (see `cdc/assembly.py`), if their collection has changed."""
         database = self.site.database
         etag = database.collection_etags().get(ORPHANS, 0)
-        if etag != self._orphans_etag and self._host.is_responsible(self):
+        may_have_changed = etag != self._orphans_etag or database.neighbours is not None
+        if may_have_changed and self._host.is_responsible(self):
             prefixes = [orphans_prefix_of(table.collection_name) for table in parse_sink(self.task).enabled_tables]
-            counts = (count_documents(database, prefix, _ORPHANS_COUNTED_MAX) for prefix in prefixes)
-            self._orphan_count = await asyncio.to_thread(lambda: sum(counts))
-            self._orphans_etag = etag
+            with suppress(Unavailable, ShardUnavailable):  # the last count stays
+                holdings = holdings_of(database)
+                counts = (holdings.count(prefix, _ORPHANS_COUNTED_MAX) for prefix in prefixes)
+                self._orphan_count = await asyncio.to_thread(lambda: sum(counts))
+                self._orphans_etag = etag
 
     def _measure(self, alterations: Sequence[Alteration] | None) -> None:
         """Read the slot. With alterations, also undo those that keep the application from writing."""

@@ -104,6 +104,12 @@ class Site:
     caught_up: dict[tuple[int, str], tuple[int, int]] = field(default_factory=dict)
     pipelines: dict[str, Pipeline] = field(default_factory=dict)  # all of the database, by key
 
+    @property
+    def database_id(self) -> str:
+        """The id that all shards of the database share. A conversion keeps it."""
+        shard_map = self.state.sharded.maps.get(self.database.name.lower())
+        return self.group_id if shard_map is None else shard_map.id
+
 
 class Pipeline(Task):
     """A part of a task that has a progress of its own. Creating one must neither fail nor have an effect.

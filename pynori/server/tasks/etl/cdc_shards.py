@@ -1,0 +1,135 @@
+"""Lets a CDC sink read all shards of its database. It runs on the shard with the first bucket, and commits atomically.
+
+The instances of each shard replicate on their own, so a failover can lose a part of a commit and keep its position. A
+sink therefore waits after each commit until all Members have it. The stored state asks for the documents of its own
+commit to be read from the source again, and the next commit withdraws that. Any change of the Members ends the run, so
+the next one repairs those documents.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Coroutine, Iterator, Sequence
+from contextlib import closing
+from typing import Any, Final, TypeVar
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot, StoredDocument, key_of
+
+from pynori import limits
+from pynori.cdc.holdings import ConflictVersion, Content, Holdings, Mark, Page
+from pynori.cluster.model.sharding import Shard
+from pynori.documents.database import Database
+from pynori.documents.neighbours import ForeignDocument
+from pynori.errors import Unavailable, with_our_errors
+from pynori.js.bridge import QUESTION
+from pynori.orchestrator.instance import ShardInstance
+from pynori.orchestrator.shards import Instance, together
+
+READ: Final = "cdc read"  # a call that runs one of _READS of an instance's `Holdings`
+REPLICATED: Final = "cdc replicated"  # a call that returns when so many other instances have all that one has
+_READS: Final = ("conflicts", "conflict_count", "conflicted", "attachment", "count", "mark", "page")
+Result = TypeVar("Result")
+
+
+def holdings_of(database: Database) -> Holdings:
+    """Return what a sink reads in a database. Call it on the event loop."""
+    instance = database.neighbours
+    return ShardedHoldings(database, instance) if isinstance(instance, ShardInstance) else Holdings(database)
+
+
+async def serve_read(database: Database, name: str, *arguments: Any) -> tuple[str, Any]:
+    """Return the id of this instance, and the result of a read."""
+    assert name in _READS, "only other nodes make this call"
+    return database.id, await asyncio.to_thread(getattr(Holdings(database), name), *arguments)
+
+
+class ShardedHoldings(Holdings):
+    """The documents of all shards, for as long as the shards and their Members stay the same.
+
+    A mark has the last etag of each shard's instance, as a JSON object in the place of the instance's id.
+    """
+
+    def __init__(self, database: Database, instance: ShardInstance) -> None:
+        super().__init__(database)
+        self._instance = instance
+        self._shards = instance.shards
+        self._map = instance.shards.map
+        self._loop = asyncio.get_running_loop()
+        self.can_lose_parts = any(len(shard.members) > 1 for shard in self._map.shards)
+
+    @with_our_errors
+    def get(self, id: str) -> StoredDocument | ForeignDocument | None:
+        with closing(self.database.wide_snapshot()) as snapshot:
+            return snapshot.get(id, conflict_raises=True)
+
+    def conflicts(self, id: str) -> list[ConflictVersion]:
+        _, versions = self._read(self._map.shard_of(id), "conflicts", id)
+        return [ConflictVersion(*version) for version in versions]
+
+    def conflict_count(self) -> int:
+        return sum(self._read_all("conflict_count"))
+
+    def conflicted(self, after: str) -> list[str]:
+        ids = (id for own_ids in self._read_all("conflicted", after) for id in own_ids)
+        return sorted(ids, key=key_of)[: limits.CONFLICTS_STEP]
+
+    def attachment(self, id: str, name: str) -> Content | None:
+        _, content = self._read(self._map.shard_of(id), "attachment", id, name)
+        return None if content is None else (content[0], content[1])
+
+    def answer(self, snapshot: DocumentSnapshot, question: str) -> bytes:
+        _, id, *_ = msgspec.json.decode(question.removeprefix(QUESTION))
+        if not isinstance(id, str) or self._instance.holds(id):
+            return super().answer(snapshot, question)
+        return self._wait_for(self._instance.ask(id, question))
+
+    def count(self, prefix: str, count_max: int) -> int:
+        return min(count_max, sum(self._read_all("count", prefix, count_max)))
+
+    def mark(self) -> Mark:
+        return msgspec.json.encode(dict(self._read_all("mark"))).decode(), 0
+
+    def knows(self, mark: Mark) -> bool:
+        return _etags_of(mark).keys() == _etags_of(self.mark()).keys()
+
+    def pages(self, prefix: str, until: Mark | None) -> Iterator[Page]:
+        for shard in self._map.all_shards():
+            instance_id, _ = self._read(shard, "mark")
+            etag_max = None if until is None else _etags_of(until).get(instance_id)
+            after = ""
+            while after is not None:
+                read_id, (page, after) = self._read(shard, "page", prefix, after, etag_max)
+                if until is not None and (etag_max is None or read_id != instance_id):
+                    raise Unavailable(f"{shard.title} has failed over during a load")
+                yield [(id, json) for id, json in page]
+
+    async def settle(self) -> None:
+        replicated = [shard for shard in self._map.shards if len(shard.members) > 1]
+        send = self._shards.network.send
+        await together(
+            send(Instance.of(shard, node), REPLICATED, (len(shard.members) - 1,))
+            for shard in replicated
+            for node in shard.members
+        )
+        if _members(self._shards.map.shards) != _members(self._map.shards):
+            raise Unavailable("the shards of the database, or their nodes, have changed")
+
+    def _read(self, shard: Shard, name: str, *arguments: Any) -> Any:
+        return self._wait_for(self._shards.call(shard, READ, name, *arguments))
+
+    def _read_all(self, name: str, *arguments: Any) -> list[Any]:
+        results = self._wait_for(self._shards.call_each(self._map.all_shards(), READ, name, *arguments))
+        return [result for _, result in results]
+
+    def _wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+
+
+def _members(shards: Sequence[Shard]) -> dict[str, set[str]]:
+    return {shard.group_id: set(shard.members) for shard in shards}
+
+
+def _etags_of(mark: Mark) -> dict[str, int]:
+    """Return the etag of each instance in a mark, which may be one of the database before its conversion."""
+    return msgspec.json.decode(mark[0], type=dict[str, int]) if mark[0].startswith("{") else dict([mark])

@@ -1,0 +1,49 @@
+"""A CDC sink of a sharded database, with a real PostgreSQL server."""
+
+import pytest
+
+from tests.cdc.sinks import Target, child, root
+from tests.waiting import wait_until
+
+ORDERS = root("orders", "id total", EmbeddedTables=[child("lines", "id amount", "order_id")])
+
+
+def documents_of(source) -> dict:
+    """Return the documents that the rows of the source make."""
+    orders = {str(id): {"id": id, "total": total, "lines": []} for id, total in source.execute("select * from orders")}
+    for id, order_id, amount in source.execute("select * from lines order by id"):
+        orders[str(order_id)]["lines"].append({"id": id, "amount": amount})
+    return orders
+
+
+@pytest.mark.parametrize("factor", [1, 2])
+def test_a_sink_goes_on_after_a_conversion_and_a_split(cluster, postgresql, factor):
+    with cluster.database(factor=factor) as db:
+        target = Target(db.url, db.name, postgresql)
+        target.sql("create table orders (id int primary key, total int)")
+        target.sql("create table lines (id int primary key, order_id int, amount int)")
+        target.sql("insert into orders select n, n from generate_series(1, 30) n")
+        target.sql("insert into lines select n, n, n from generate_series(1, 30) n")
+        target.define(ORDERS)
+        target.holds("Orders/", documents_of(postgresql))
+        slots = [name for name, _ in target.slots()]
+
+        for turn, (action, query) in enumerate((("divide", {"shards": 2}), ("split", {"shard": 0})), 1):
+            db.reshard(action, **query)
+            target.sql(f"insert into lines select n + {100 * turn}, n, n from generate_series(1, 20) n")
+            target.sql("update orders set total = total + 1")
+            target.holds("Orders/", documents_of(postgresql))
+        assert [name for name, _ in target.slots()] == slots
+        (task,) = db.ask("GET", "/tasks")["OngoingTasks"]
+        assert len(task["Shards"]) == 1
+
+        # A reload finds the documents without a row in all shards.
+        target.switch(False)
+        target.sql("delete from lines where order_id > 10; delete from orders where id > 10")
+        db.ask("RESET", "/admin/etl", configurationName="legacy")
+        target.switch(True)
+        target.holds("Orders/", documents_of(postgresql))
+        target.sql("truncate orders, lines")
+        target.holds("Orders/", {})
+        assert target.failures() == {}
+    wait_until(lambda: not target.slots())
