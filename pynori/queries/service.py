@@ -218,10 +218,7 @@ class PlannedQuery:
         """Find the matches, and choose the projector that turns them into results."""
         query = self.plan.query
         request = self.request
-        parameters = request.exact_parameters
-        value_of = self._database.value_of
-        scripts = QueryScripts(query, parameters, documents, self._scripts, self._sorters, value_of, self._database.id)
-        scripts.answers = stages.answers
+        scripts = self._scripts_over(documents, stages.answers)
         sources = self._sources(view, scripts)
         projector: Projector | None = None
         highlights: Highlightings | None = None
@@ -283,6 +280,16 @@ class PlannedQuery:
     def _through_terms(self, indexed: IndexedQuery) -> tuple[Found, Finished]:
         """Return the facets or suggestions. A query over several shards has them already."""
         return through_terms(indexed)
+
+    def _scripts_over(self, documents: DocumentSnapshot, answers: Answers) -> QueryScripts:
+        database = self._database
+        query = self.plan.query
+        parameters = self.request.exact_parameters
+        scripts = QueryScripts(
+            query, parameters, documents, self._scripts, self._sorters, database.value_of, database.id
+        )
+        scripts.answers = answers
+        return scripts
 
     def _sources(self, view: IndexView | None, scripts: QueryScripts) -> Sources:
         """Return what the projection reads its values from."""
