@@ -1,0 +1,232 @@
+"""What sharding costs, by the CPU time of all server processes, as ratios of one run.
+
+    python bench/macro/sharding.py [--ravendb COMMAND] [--seconds 2] [--rounds 3] [cluster] [shares] [node]
+
+`cluster` compares 4 shards on 3 nodes with an unsharded database on one of them, for requests of `pynori.open` and for
+forwarded ones. `shares` compares each node's part of the work of writes and indexing with its part of the documents.
+`node` has 3 shards on one node, beside RavenDB with the same. COMMAND starts RavenDB, and takes --ServerUrl and
+--DataDir. Rounds alternate between the databases, and the median is printed.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import json
+import random
+import shlex
+import statistics
+import tempfile
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from harness import PYNORI, fetch, free_port, processor_seconds, running, wait_for
+from replay import Replay, http_request
+
+import pynori
+
+DOCUMENT_COUNT = 20_000
+IDS = [f"orders/{number}" for number in range(DOCUMENT_COUNT)]
+INDEX = {"Name": "Orders", "Maps": ["from o in docs.Orders select new { o.Company, o.Total, o.Note }"]}
+Servers = dict[str, int]  # the id of each process, by its URL
+
+
+def order(number: int) -> dict[str, Any]:
+    generator = random.Random(number)
+    return {
+        "Company": f"companies/{generator.randrange(100)}",
+        "Total": generator.randrange(100_000),
+        "Note": generator.randbytes(150).hex(),
+        "@metadata": {"@collection": "Orders"},
+    }
+
+
+def save_of(ids: Sequence[str], first_number: int) -> dict[str, Any]:
+    puts = ({"Type": "PUT", "Id": id, "Document": order(number)} for number, id in enumerate(ids, first_number))
+    return {"Commands": list(puts)}
+
+
+@contextlib.contextmanager
+def started(command: list[str], folder: Path, count: int = 1) -> Iterator[Servers]:
+    """Run some servers, joined to a cluster."""
+    with contextlib.ExitStack() as stack:
+        servers = {}
+        for number in range(count):
+            url = f"http://127.0.0.1:{free_port()}"
+            options = [f"--ServerUrl={url}", f"--DataDir={folder / str(number)}"]
+            servers[url] = stack.enter_context(running([*command, *options], url)).pid
+        first, *others = servers
+        for url in others:
+            fetch("PUT", f"{first}/admin/cluster/node?url={url}")
+        wait_for("the cluster", lambda: not others or len(members(first)) == count)
+        yield servers
+
+
+def members(url: str) -> Any:
+    return fetch("GET", f"{url}/cluster/topology")["Topology"]["Members"]
+
+
+def create(url: str, name: str, tags: str = "") -> None:
+    """Create a database with a shard on each of these nodes, or an unsharded one on the first node."""
+    record: dict[str, Any] = {"DatabaseName": name, "Topology": {"Members": ["A"]}}
+    if tags:
+        shards = {str(number): {"Members": [tag]} for number, tag in enumerate(tags)}
+        record = {
+            "DatabaseName": name,
+            "Sharding": {"Shards": shards, "Orchestrator": {"Topology": {"Members": ["A"]}}},
+        }
+    fetch("PUT", f"{url}/admin/databases?name={name}", record)
+
+
+def fill(url: str, name: str) -> None:
+    for start in range(0, DOCUMENT_COUNT, 1_000):
+        fetch("POST", f"{url}/databases/{name}/bulk_docs", save_of(IDS[start : start + 1_000], start))
+
+
+def wait_for_index(url: str, name: str) -> None:
+    query = {"Query": "from index Orders limit 0", "WaitForNonStaleResults": True}
+    fetch("POST", f"{url}/databases/{name}/queries", {**query, "WaitForNonStaleResultsTimeout": "00:05:00"})
+
+
+def cpu_seconds(servers: Servers) -> list[float]:
+    return [processor_seconds(pid) for pid in servers.values()]
+
+
+def cost_us(servers: Servers, request: Callable[[], object], seconds: float) -> float:
+    """Return the CPU time of all servers for one request."""
+    before, deadline, count = sum(cpu_seconds(servers)), time.monotonic() + seconds, 0
+    while time.monotonic() < deadline:
+        request()
+        count += 1
+    return (sum(cpu_seconds(servers)) - before) / count * 1e6
+
+
+def print_ratios(label: str, measures: Sequence[Callable[[], float]], rounds: int) -> None:
+    """Print the median cost of each measure, and the ratio of the first to the last. A first round warms up."""
+    costs = [[measure() for measure in measures] for _ in range(rounds + 1)][1:]
+    medians = [statistics.median(column) for column in zip(*costs, strict=True)]
+    print(f"{label:44}", *(f"{median:8,.0f} µs" for median in medians), f"{medians[0] / medians[-1]:6.2f}", flush=True)
+
+
+# ---------------------------------------------------------------- 4 shards on 3 nodes
+
+
+def compare_in_cluster(servers: Servers, options: argparse.Namespace) -> None:
+    url = next(iter(servers))
+    create(url, "sharded", "ABCA")
+    create(url, "plain")
+    fill(url, "sharded")
+    fill(url, "plain")
+    buckets = {id: fetch("GET", f"{url}/debug/sharding/find/bucket?name=sharded&id={id}") for id in IDS[:2_000]}
+    elsewhere = [id for id, found in buckets.items() if found["Shard"] in (1, 2)]
+    body = order(0)
+    print("4 shards on 3 nodes: sharded, unsharded, ratio")
+    with contextlib.ExitStack() as stack:
+        opened = [stack.enter_context(pynori.open(f"{url}/{name}", cache="none")) for name in ("sharded", "plain")]
+
+        def compare(label: str, request: Callable[[pynori.Database], object]) -> None:
+            costs = [lambda each=each: cost_us(servers, lambda: request(each), options.seconds) for each in opened]
+            print_ratios(label, costs, options.rounds)
+
+        def put_two(database: pynori.Database) -> None:
+            with database.batch() as batch:
+                for id in random.sample(IDS, 2):
+                    batch.put(id, body)
+
+        compare("load through pynori.open", lambda database: database.get(random.choice(IDS)))
+        compare("save through pynori.open", lambda database: database.put(random.choice(IDS), body))
+        compare("save of two documents, mostly on two shards", put_two)
+    for label, request in (("load, forwarded", load_request), ("save, forwarded", save_request)):
+        measures = [replayed(servers, name, request, elsewhere, options) for name in ("sharded", "plain")]
+        print_ratios(label, measures, options.rounds)
+
+
+def load_request(name: str, id: str) -> bytes:
+    return http_request("GET", f"/databases/{name}/docs?id={id}", {})
+
+
+def save_request(name: str, id: str) -> bytes:
+    return http_request("POST", f"/databases/{name}/bulk_docs", {}, json.dumps(save_of([id], 0)).encode())
+
+
+def page_request(name: str, id: str) -> bytes:
+    text = "from index Orders where Company = $company order by Total as long desc limit 25"
+    query = {"Query": text, "QueryParameters": {"company": f"companies/{int(id.partition('/')[2]) % 100}"}}
+    return http_request("POST", f"/databases/{name}/queries", {}, json.dumps(query).encode())
+
+
+def replayed(
+    servers: Servers, name: str, request: Callable[[str, str], bytes], ids: Sequence[str], options: argparse.Namespace
+) -> Callable[[], float]:
+    """Return a measure of the CPU time of all servers for a request that a C program sends to the first one."""
+    folder = Path(tempfile.mkdtemp(dir=options.folder))
+    replay = Replay(folder, ([request(name, id)] for id in ids))
+    url, pid = next(iter(servers.items()))
+
+    def measure() -> float:
+        before, sent_before = sum(cpu_seconds(servers)), replay.sent.get(url, 0)
+        replay.run(url, pid, options.seconds, connections=options.connections)
+        return (sum(cpu_seconds(servers)) - before) / (replay.sent[url] - sent_before) * 1e6
+
+    return measure
+
+
+def compare_shares(servers: Servers, options: argparse.Namespace) -> None:
+    url = next(iter(servers))
+    body = order(0)
+    print("each node's CPU time for the same writes and their indexing, in seconds; its share of the documents")
+    for name, tags in (("whole", ""), ("divided", "ABCA")):
+        create(url, name, tags)
+        fetch("PUT", f"{url}/databases/{name}/admin/indexes", {"Indexes": [INDEX]})
+        before = cpu_seconds(servers)
+        with pynori.open(f"{url}/{name}") as database:
+            for id in IDS[:6_000]:
+                database.put(id, body)
+        wait_for_index(url, name)
+        used = [after - first for first, after in zip(before, cpu_seconds(servers), strict=True)]
+        shares = [tags.count(tag) / len(tags) if tags else float(tag == "A") for tag in "ABC"]
+        print(f"{name:10}", *(f"{seconds:6.2f} s ({share:.0%})" for seconds, share in zip(used, shares, strict=True)))
+
+
+# ---------------------------------------------------------------- 3 shards on one node
+
+
+def compare_on_node(peers: Sequence[Servers], options: argparse.Namespace) -> None:
+    for servers in peers:
+        url = next(iter(servers))
+        create(url, "sharded", "AAA")
+        fill(url, "sharded")
+    print("3 shards on one node: Pynori, RavenDB, ratio")
+    for label, request in (("load", load_request), ("save", save_request), ("ordered page of 25", page_request)):
+        if request is page_request:
+            for url in (next(iter(servers)) for servers in peers):
+                fetch("PUT", f"{url}/databases/sharded/admin/indexes", {"Indexes": [INDEX]})
+                wait_for_index(url, "sharded")
+        print_ratios(label, [replayed(servers, "sharded", request, IDS, options) for servers in peers], options.rounds)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--ravendb", type=shlex.split, metavar="COMMAND")
+    parser.add_argument("--seconds", type=float, default=2)
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--connections", type=int, default=16)
+    parser.add_argument("parts", nargs="*", default=["cluster", "shares", "node"])
+    options = parser.parse_args()
+    serve = [*PYNORI, "serve"]
+    with tempfile.TemporaryDirectory() as options.folder, contextlib.ExitStack() as stack:
+        folder = Path(options.folder)
+        for part, compare in (("cluster", compare_in_cluster), ("shares", compare_shares)):
+            if part in options.parts:
+                with started(serve, folder / part, 3) as servers:
+                    compare(servers, options)
+        if "node" in options.parts:
+            commands = [serve, options.ravendb] if options.ravendb else [serve]
+            peers = [stack.enter_context(started(each, folder / f"node{at}")) for at, each in enumerate(commands)]
+            compare_on_node(peers, options)
+
+
+if __name__ == "__main__":
+    main()
