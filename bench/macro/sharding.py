@@ -28,6 +28,7 @@ from replay import Replay, http_request
 import pynori
 
 DOCUMENT_COUNT = 20_000
+CONNECTIONS = 16
 IDS = [f"orders/{number}" for number in range(DOCUMENT_COUNT)]
 INDEX = {"Name": "Orders", "Maps": ["from o in docs.Orders select new { o.Company, o.Total, o.Note }"]}
 Servers = dict[str, int]  # the id of each process, by its URL
@@ -139,8 +140,11 @@ def compare_in_cluster(servers: Servers, options: argparse.Namespace) -> None:
         compare("save through pynori.open", lambda database: database.put(random.choice(IDS), body))
         compare("save of two documents, mostly on two shards", put_two)
     for label, request in (("load, forwarded", load_request), ("save, forwarded", save_request)):
-        measures = [replayed(servers, name, request, elsewhere, options) for name in ("sharded", "plain")]
-        print_ratios(label, measures, options.rounds)
+        for connections in (1, CONNECTIONS):
+            measures = [
+                replayed(servers, name, request, elsewhere, options, connections) for name in ("sharded", "plain")
+            ]
+            print_ratios(f"{label}, {connections} at a time", measures, options.rounds)
 
 
 def load_request(name: str, id: str) -> bytes:
@@ -158,7 +162,12 @@ def page_request(name: str, id: str) -> bytes:
 
 
 def replayed(
-    servers: Servers, name: str, request: Callable[[str, str], bytes], ids: Sequence[str], options: argparse.Namespace
+    servers: Servers,
+    name: str,
+    request: Callable[[str, str], bytes],
+    ids: Sequence[str],
+    options: argparse.Namespace,
+    connections: int = CONNECTIONS,
 ) -> Callable[[], float]:
     """Return a measure of the CPU time of all servers for a request that a C program sends to the first one."""
     folder = Path(tempfile.mkdtemp(dir=options.folder))
@@ -167,7 +176,7 @@ def replayed(
 
     def measure() -> float:
         before, sent_before = sum(cpu_seconds(servers)), replay.sent.get(url, 0)
-        replay.run(url, pid, options.seconds, connections=options.connections)
+        replay.run(url, pid, options.seconds, connections=connections)
         return (sum(cpu_seconds(servers)) - before) / (replay.sent[url] - sent_before) * 1e6
 
     return measure
@@ -212,7 +221,6 @@ def main() -> None:
     parser.add_argument("--ravendb", type=shlex.split, metavar="COMMAND")
     parser.add_argument("--seconds", type=float, default=2)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--connections", type=int, default=16)
     parser.add_argument("parts", nargs="*", default=["cluster", "shares", "node"])
     options = parser.parse_args()
     serve = [*PYNORI, "serve"]

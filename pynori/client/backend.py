@@ -141,7 +141,7 @@ class ServerBackend(Backend):
         try:
             if len(ids) == 1 and 0 < len(ids[0]) <= URL_ID_LENGTH_MAX:
                 path = database_path(self.name, f"/docs?{urlencode([('id', ids[0]), *query])}")
-                return Call("GET", path, document_id=ids[0])
+                return Call("GET", path, document_id="" if query else ids[0])
             body = msgspec.json.encode({"Ids": ids})
         except (TypeError, UnicodeEncodeError) as error:
             raise InvalidArgument(f"an id must be a valid string: {error}") from error

@@ -13,6 +13,7 @@ import contextlib
 import itertools
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import replace
 
 import msgspec
 
@@ -24,7 +25,16 @@ from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.shards import Shard, ShardTable
 from pynori.documents.wire import TICKET_FIELD, Counts, counts_of, covers, merged
-from pynori.errors import DatabaseClosed, DatabaseDisabled, DatabaseDoesNotExist, Forbidden, Overloaded, PynoriError
+from pynori.errors import (
+    CODE_FIELD,
+    DatabaseClosed,
+    DatabaseDisabled,
+    DatabaseDoesNotExist,
+    Forbidden,
+    Overloaded,
+    PynoriError,
+    WrongShard,
+)
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.net.address import Address
 from pynori.runtime.scheduling import threads
@@ -89,7 +99,10 @@ class Router:
         for node in self._candidates(is_balanced, shard):
             self.check_open()
             try:
-                reply = self.exchange(node, call if isinstance(call, Call) else call(node), fields or {})
+                made = call if isinstance(call, Call) else call(node)
+                reply = self._exchange_with_shard(node, shard, made, fields or {}) or self.exchange(
+                    node, made, fields or {}
+                )
             except NoAnswer as error:
                 node.has_failed = True
                 if is_once and error.was_sent:
@@ -107,6 +120,25 @@ class Router:
             raise refusal
         raise not_reachable(self._name, reasons)
 
+    def _exchange_with_shard(
+        self, node: Node, shard: Shard | None, call: Call, fields: Mapping[str, str]
+    ) -> Reply | None:
+        """Send a call under the name of its shard, if that is on this node. None: nothing was done."""
+        if shard is None or shard.node is not node:
+            return None
+        path = database_path(shard.name, call.path.removeprefix(database_path(self._name, "")))
+        reply = self.exchange(node, replace(call, path=path), fields)
+        if reply.status not in REFUSED and reply.fields.get(CODE_FIELD.lower()) != WrongShard.code:
+            return reply
+        with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):
+            self._refresh(node)
+        return None
+
+    def _refresh(self, node: Node) -> None:
+        topology = self._discovery.ask(node)
+        if topology.etag >= self._topology_etag:
+            self._follow(topology)
+
     def exchange(self, node: Node, call: Call, fields: Mapping[str, str]) -> Reply:
         """Send a request to one node, and return its response whatever the status. Raises: NoAnswer.
 
@@ -120,9 +152,7 @@ class Router:
             (self.shard_of(call.document_id) or node).ticket = reply.fields.get(TICKET_FIELD.lower(), "")
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):  # the next answer says it again
             if "refresh-topology" in reply.fields or reply.status == 410:
-                topology = self._discovery.ask(node)
-                if topology.etag >= self._topology_etag:
-                    self._follow(topology)
+                self._refresh(node)
             if "refresh-client-configuration" in reply.fields:
                 self._configure(node)
         return reply

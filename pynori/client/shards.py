@@ -1,6 +1,7 @@
 """Which node prefers each document of a sharded database.
 
-Every node serves every request, so this only saves a hop between nodes. An outdated table does no harm.
+Every node serves every request, so this only saves work. If the table is outdated, the shard refuses the request, which
+then goes to the whole database.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ class ListedShard(msgspec.Struct, rename="pascal"):
     """A shard as `/topology` lists it."""
 
     number: int
+    name: str
     buckets: list[tuple[int, int]]
     url: str
 
@@ -25,6 +27,7 @@ class ListedShard(msgspec.Struct, rename="pascal"):
 @dataclass(slots=True)
 class Shard:
     number: int
+    name: str  # of its group, under which its node serves it with the least work
     node: Node | None
     ticket: str | None = None  # as `Node.ticket`, of the instance that serves the shard
 
@@ -37,7 +40,7 @@ class ShardTable:
         from pynori_core.documents import id_bucket  # a client of an unsharded database starts without the engine
 
         self._bucket_of = id_bucket
-        shards = [Shard(shard.number, nodes.get(shard.url)) for shard in listed]
+        shards = [Shard(shard.number, shard.name, nodes.get(shard.url)) for shard in listed]
         ranges = sorted((start, position) for position, shard in enumerate(listed) for start, _ in shard.buckets)
         self._starts = [start for start, _ in ranges]
         self._owners = [shards[position] for _, position in ranges]

@@ -78,7 +78,7 @@ class LocalServer(Closing):
             shards: The number of its shards. By default it is not sharded.
         """
         name = f"test-{next(self._numbers)}"
-        sharding = {"Shards": {str(number): {} for number in range(shards)}} if shards else None
+        sharding: object = {"Shards": {str(number): {} for number in range(shards)}} if shards else None
         with HttpClient(self.url, tls=self._tls) as client:
             client.call("PUT", with_query("/admin/databases", name=name), {"DatabaseName": name, "Sharding": sharding})
         try:
