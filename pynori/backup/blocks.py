@@ -45,6 +45,11 @@ def blocks_of(moment: Moment) -> Iterator[tuple[Piece, bytes]]:
     for piece in (Piece.COLLECTIONS, Piece.DATABASE):
         yield from _cut(piece, _records(moment.snapshot, piece == Piece.COLLECTIONS))
     moment.snapshot.close()
+    yield from agreed_blocks(moment)
+
+
+def agreed_blocks(moment: Moment) -> Iterator[tuple[Piece, bytes]]:
+    """Yield the blocks of what the cluster keeps of a database."""
     yield Piece.RECORD, msgspec.json.encode(Definition(moment.record, moment.cluster_commands, moment.origin))
     yield from _cut(Piece.IDENTITIES, sorted((name.encode(), b"%d" % last) for name, last in moment.identities.items()))
     yield from _cut(Piece.VALUES, moment.values)

@@ -70,8 +70,10 @@ def files_to_restore(destination: Destination, last: str = "") -> list[BackupFil
     "" stands for the newest file that is not in doubt, if there is only one chain.
     Raises: BackupDoesNotExist, InvalidArgument, Corrupt.
     """
-    found = _chains_at(destination)
     name = last.replace("\\", "/").rpartition("/")[2]
+    if names.is_part(name):
+        raise only_one_shard(name)
+    found = _chains_at(destination)
     ends = [(chain, file) for chain in found for file in chain.files if file.name == (name or chain.files[-1].name)]
     ends = [end for end in ends if not end[0].folder] or ends
     if not ends:
@@ -98,8 +100,17 @@ def first_undoubted(points: list[RestorePoint]) -> RestorePoint:
     )
 
 
+def only_one_shard(name: str) -> InvalidArgument:
+    return InvalidArgument(
+        f"{name} has only one shard of a sharded database. Restore the backup file beside it, which lists all shards."
+    )
+
+
 def _chains_at(destination: Destination) -> list[Chain]:
-    found = names.chains(destination.files(depth=limits.BACKUP_SEARCH_DEPTH), foreign=True)
+    paths = destination.files(depth=limits.BACKUP_SEARCH_DEPTH)
+    found = names.chains(paths, foreign=True)
+    if not found and (part := next(filter(names.is_part, paths), None)):
+        raise only_one_shard(destination.address_of(part))
     if not found:
         raise BackupDoesNotExist(f"there are no backup files in {destination}")
     return found
@@ -155,6 +166,14 @@ class _Links:
                 self._points[each] = self._point(each)
         return self._points[file]
 
+    def _check_shards(self, summary: Summary) -> None:
+        """Raise Corrupt for a manifest without one of its parts, and for a part that is named like a backup."""
+        if summary.shard is not None:
+            raise Corrupt(only_one_shard(summary.name).message)
+        for part in summary.parts:
+            if part.name not in self._chain.parts:
+                raise Corrupt(f"the backup {summary.name} lacks shard {part.shard}: {part.name} is missing")
+
     def _doubt(self, summary: Summary) -> str | None:
         """RavenDB's files are never in doubt: their names are in the local time of an unknown zone."""
         if names.COPY_MARK in self._chain.marks:
@@ -179,6 +198,7 @@ class _Links:
                     point, date_time=summary.made_at, database_name=summary.database, node_tag=summary.node_tag,
                     documents=summary.documents, doubt=self._doubt(summary),
                 )  # fmt: skip
+                self._check_shards(summary)
             before = self._before(file)
         except StorageFailed as error:
             return msgspec.structs.replace(point, error=error.message)

@@ -22,7 +22,8 @@ from pynori.security.sealed import SealedWriter, read_sealed
 
 MAGIC: Final = b"PYNORI-BACKUP\n\0"
 VERSION: Final = 1
-_START: Final = MAGIC + bytes([VERSION])
+SHARDED_VERSION: Final = 2  # of manifests and parts, which a reader of version 1 would take for whole databases
+_START_SIZE_BYTES: Final = len(MAGIC) + 1
 _HEAD: Final = struct.Struct("<BIQ")  # of a piece: type, size, checksum
 _TAIL: Final = struct.Struct("<IQ")  # size and checksum of the summary
 
@@ -45,6 +46,16 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
     after: int
     etag: int  # one more than the last etag if there is no such row
     digest: bytes
+
+
+class Part(msgspec.Struct, frozen=True):
+    """A shard in a manifest, and the file beside it with which the shard's chain ends."""
+
+    shard: int
+    buckets: tuple[tuple[int, int], ...]  # ranges, each from its start to before its end
+    name: str
+    id: str
+    lineage: tuple[str, ...]  # the ids of the instances from which the shard descends, with that of the file
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
@@ -71,6 +82,8 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     blocks: bytes  # the digests of all blocks that count, in this file or in earlier ones
     samples: tuple[Sample, ...] = ()
     doubt: str | None = None  # why it may not be the database's latest state; "": no reason; None: version 0.1.0
+    parts: tuple[Part, ...] = ()  # of a manifest
+    shard: int | None = None  # of a part
 
     @property
     def path(self) -> str:
@@ -93,8 +106,9 @@ def mark_of(key: Key | None) -> str:
 class FileWriter:
     """Writes one file into `sink`."""
 
-    def __init__(self, sink: Callable[[bytes], object], key: Key | None) -> None:
-        sink(_START)
+    def __init__(self, sink: Callable[[bytes], object], key: Key | None, version: int = VERSION) -> None:
+        sink(MAGIC + bytes([version]))
+        self._version = version
         self._sink = sink
         file = cast(IO[bytes], Sink(lambda view: sink(bytes(view))))
         self._sealed = None if key is None else SealedWriter(file, key)
@@ -112,7 +126,7 @@ class FileWriter:
         self.add(Piece.END, text)
         if self._sealed is not None:
             self._sealed.finish()
-        self._sink(text + _TAIL.pack(len(text), xxh3_64_of(text, VERSION)))
+        self._sink(text + _TAIL.pack(len(text), xxh3_64_of(text, self._version)))
 
 
 class PieceReader:
@@ -121,33 +135,38 @@ class PieceReader:
     def __init__(self, file: IO[bytes], name: str) -> None:
         self._file, self._name = file, name
         end = file.seek(0, io.SEEK_END) - _TAIL.size
-        if end < len(_START):
+        if end < _START_SIZE_BYTES:
             raise Corrupt(f"{name} is truncated")
         file.seek(end)
         size_bytes, checksum = _TAIL.unpack(self._take(file, _TAIL.size))
         file.seek(max(0, end - size_bytes))
         fits = size_bytes < min(end, limits.BACKUP_PIECE_SIZE_BYTES_MAX)
         self.summary_text = self._take(file, size_bytes) if fits else b""
-        if xxh3_64_of(self.summary_text, VERSION) != checksum:
-            self._check_start()
+        self._version = SHARDED_VERSION if xxh3_64_of(self.summary_text, SHARDED_VERSION) == checksum else VERSION
+        if xxh3_64_of(self.summary_text, self._version) != checksum:
+            self._read_version()
             raise Corrupt(f"{name} is truncated or damaged at its end")
-        self._body_size_bytes = end - size_bytes - len(_START)
+        self._body_size_bytes = end - size_bytes - _START_SIZE_BYTES
 
-    def _check_start(self) -> None:
+    def _read_version(self) -> int:
         self._file.seek(0)
-        start = self._take(self._file, len(_START))
+        start = self._take(self._file, _START_SIZE_BYTES)
         if not start.startswith(MAGIC):
             raise Corrupt(f"{self._name} is not a Pynori backup")
-        if start != _START:
-            raise StorageFailed(f"{self._name} has format {start[-1]}; this version of Pynori reads format {VERSION}")
+        if start[-1] not in (VERSION, SHARDED_VERSION):
+            raise StorageFailed(
+                f"{self._name} has format {start[-1]}; this version of Pynori reads formats up to {SHARDED_VERSION}"
+            )
+        return start[-1]
 
     def verified(self, key: Key | None) -> Iterator[tuple[Piece, bytes]]:
         """The pieces, still packed. The file is known to be whole when they have ended. key: None for a plain file."""
-        self._check_start()
+        if self._read_version() != self._version:
+            raise Corrupt(f"{self._name} is damaged at its start")
         body = cast(IO[bytes], _Front(self._file, self._body_size_bytes))
         if key is not None:
             body = read_sealed(body, key, self._name)
-        before, offset = 0, len(_START)
+        before, offset = 0, _START_SIZE_BYTES
         while True:
             piece, size_bytes, checksum = _HEAD.unpack(self._take(body, _HEAD.size))
             packed = self._take(body, size_bytes) if size_bytes <= limits.BACKUP_PIECE_SIZE_BYTES_MAX else b""

@@ -15,6 +15,7 @@ _KINDS: Final = {ending: kind for kind, ending in _ENDINGS.items()}
 _DATABASE_SIZE_BYTES_MAX: Final = 200  # leaves room for the rest of a folder's name
 _TIME: Final = r"([0-9]{4}(?:-[0-9]{2}){4,5})(?:-([0-9]{1,7}))?"
 _FILE: Final = re.compile(rf"(.*)\.(pynori|ravendb)-(encrypted-)?({'|'.join(_KINDS)})")
+_PART: Final = re.compile(r"[-0-9]+\.part-of-shard-[0-9]+")  # it sorts before its manifest
 _FOLDER: Final = re.compile(r"[-0-9]+\.(?:pynori|ravendb)-(.+)-([A-Z0-9?]{1,4})-(?:backup|snapshot)")
 # Empty files in the folder of a chain. A task's mark is followed by the task's id and a hash of its database's group.
 TASK_MARK: Final = ".task-"
@@ -47,6 +48,7 @@ class Chain:
     node_tag: str
     files: list[BackupFile] = field(default_factory=list)
     marks: list[str] = field(default_factory=list)
+    parts: set[str] = field(default_factory=set)  # the names of the files of shards
 
 
 def folder_name(time: datetime, database: str, node_tag: str, kind: Kind) -> str:
@@ -59,6 +61,15 @@ def is_chain_of(folder: str, database: str) -> bool:
 
 def file_name(time: datetime, kind: Kind, is_encrypted: bool) -> str:
     return f"{_stamp(time)}.pynori-{'encrypted-' if is_encrypted else ''}{_ENDINGS[kind]}"
+
+
+def part_name(time: datetime, shard: int) -> str:
+    return f"{_stamp(time)}.part-of-shard-{shard}"
+
+
+def is_part(path: str) -> bool:
+    """Return whether a file is that of one shard in the backup of a sharded database."""
+    return _PART.fullmatch(path.rpartition("/")[2]) is not None
 
 
 def backup_file(path: str) -> BackupFile | None:
@@ -80,6 +91,8 @@ def chains(paths: Iterable[str], *, foreign: bool = False) -> list[Chain]:
     for folder, _, name in (path.rpartition("/") for path in paths):
         if name.startswith((TASK_MARK, COPY_MARK)) and folder in by_folder:
             by_folder[folder].marks.append(name)
+        elif folder in by_folder and is_part(name):
+            by_folder[folder].parts.add(name)
     return list(by_folder.values())
 
 

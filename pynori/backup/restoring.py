@@ -7,7 +7,7 @@ call alive, under their own etags. No row is parsed or written twice, however lo
 from __future__ import annotations
 
 import base64
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Final
 
@@ -17,41 +17,46 @@ from pynori_core.tools import ETAGS_PER_BITMAP, restore_records, restore_rows, r
 
 from pynori import limits
 from pynori.backup.blocks import NUMBER, Definition, Entries, digest_of, digests_in, read_entries
-from pynori.backup.chains import read_summary
-from pynori.backup.files import FileReader, Piece, mark_of, unpack
+from pynori.backup.chains import only_one_shard, read_summary
+from pynori.backup.files import FileReader, Piece, Summary, mark_of, unpack
 from pynori.backup.index_images import adopt_images, write_piece
 from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
 from pynori.backup.source import Origin
 from pynori.backup.working import Check, go_on
 from pynori.errors import Corrupt, WrongKey, with_our_errors
+from pynori.security.keys import Key
 
-# Positions in the log of the old cluster, and of the processes that had joined the old folder.
-_LEFT_BEHIND: Final = (b"position/cluster transactions", b"position/joined/")
+# Positions in the log of the old cluster, of the processes that had joined the old folder, and of the old shard.
+_LEFT_BEHIND: Final = (b"position/cluster transactions", b"position/joined/", b"position/shard/")
 
 
 class Restoration:
     """A chain that was found whole. All methods block. Raises: Corrupt and WrongKey, which name the file."""
 
-    def __init__(self, order: RestoreOrder, files: list[BackupFile], check: Check = go_on) -> None:
+    def __init__(
+        self, order: RestoreOrder, files: list[BackupFile], check: Check = go_on, is_part: bool = False
+    ) -> None:
+        """is_part: the files are those of one shard, and the caller restores the others too."""
         self._backups = order.backups
         self._files = files
         self._name = order.backups.address_of(files[-1].path)
         self.summary = summary = read_summary(order.backups, files[-1].path)
+        if summary.shard is not None and not is_part:
+            raise only_one_shard(self._name)
         if order.backup_key and not summary.is_encrypted:
             raise WrongKey(f"{self._name} is not encrypted, but a key was given for it")
         self._backup_key = (order.backup_key or order.key) if summary.is_encrypted else None
         # That of the new database: an encrypted one stays encrypted.
         self.key = order.key or (self._backup_key if summary.database_key_mark and not order.in_the_clear else None)
         # Images have not heard of the deletions that were purged after their snapshot.
-        self._takes_images = (
+        self.takes_images = (
             summary.kind == "snapshot" and summary.database_key_mark == mark_of(self.key) and not order.skip_indexes
         )
         self._file_number = 0  # of the file that is being read, from 1 on
-        self._rows = 0  # restored so far
-        self._blocks = list(self._listed_blocks(check))  # packed
+        self.rows = Rows(summary, list(self._listed_blocks(check)), self._name)
         self.counts = {piece: sum(map(len, self.entries(piece))) for piece in (Piece.IDENTITIES, Piece.VALUES)}
-        definition = msgspec.json.decode(next(self._plain(Piece.RECORD), b"{}"), type=Definition)
+        definition = msgspec.json.decode(next(self.rows.plain(Piece.RECORD), b"{}"), type=Definition)
         self.cluster_commands = definition.cluster_commands
         self.origin = definition.origin or Origin()
         skipped = ("Indexes", "AutoIndexes", "IndexesHistory") if order.skip_indexes else ()
@@ -59,7 +64,7 @@ class Restoration:
 
     def _listed_blocks(self, check: Check) -> Iterator[tuple[Piece, bytes]]:
         missing = digests_in(self.summary.blocks)
-        for piece, packed, name in self._pieces(check):
+        for piece, packed, name in self.pieces(check):
             if piece in (Piece.ROWS, Piece.INDEX):
                 continue
             if (digest := digest_of(piece, unpack(packed, name), self._backup_key)) in missing:
@@ -68,7 +73,8 @@ class Restoration:
         if missing:
             raise Corrupt(f"the backup chain is incomplete: {len(missing)} blocks that {self._name} needs are missing")
 
-    def _pieces(self, check: Check) -> Iterator[tuple[Piece, bytes, str]]:
+    def pieces(self, check: Check) -> Iterator[tuple[Piece, bytes, str]]:
+        """Yield the packed pieces of the chain, each with the name of its file."""
         for number, each in enumerate(self._files, 1):
             self._file_number, name = number, self._backups.address_of(each.path)
             with self._backups.read(each.path) as file:
@@ -76,48 +82,66 @@ class Restoration:
                     check()
                     yield piece, packed, name
 
-    def _plain(self, wanted: Piece) -> Iterator[bytes]:
-        return (unpack(packed, self._name) for piece, packed in self._blocks if piece == wanted)
-
     def entries(self, piece: Piece) -> Iterator[Entries]:
         """The keys and values of a type, a block at a time."""
-        return map(read_entries, self._plain(piece))
+        return map(read_entries, self.rows.plain(piece))
 
     def progress(self) -> dict[str, Any]:
         """RavenDB's RestoreProgress."""
         name, count = self._files[self._file_number - 1].name, len(self._files)
         files = {"CurrentFileName": name, "CurrentFile": self._file_number, "FileCount": count}
-        return {"Message": f"Restored {self._rows:,} items", "Files": files}
+        return {"Message": f"Restored {self.rows.count:,} items", "Files": files}
 
     def result(self) -> dict[str, Any]:
         """RavenDB's RestoreResult."""
         counts = {
             "Documents": self.summary.documents, "Identities": self.counts[Piece.IDENTITIES],
             "Indexes": sum(len(self.record.get(field, ())) for field in ("Indexes", "AutoIndexes")),
-            "CompareExchange": self.counts[Piece.VALUES], "SnapshotRestore": int(self._takes_images),
+            "CompareExchange": self.counts[Piece.VALUES], "SnapshotRestore": int(self.takes_images),
         }  # fmt: skip
         return self.progress() | {name: {"Processed": True, "ReadCount": count} for name, count in counts.items()}
 
-    @with_our_errors
     def fill(self, store: DocumentStore, indexes: Path | None, check: Check = go_on) -> None:
         """Fill a new store, which has `key` and no writer yet. indexes: where the images of indexes go."""
-        indexes = indexes if self._takes_images else None
-        source_id = base64.b64decode(self.summary.database_id + "==")
-        for step in self._steps(indexes, check):
-            self._rows += restore_rows(store, source_id, step)
-        for records in self.entries(Piece.COLLECTIONS):
-            restore_records(store, True, records)
-        for records in self.entries(Piece.DATABASE):
-            restore_records(store, False, [each for each in records if not each[0].startswith(_LEFT_BEHIND)])
-        restore_state(store, self.summary.change_vector.encode(), self._rows)
-        if indexes is not None:
-            adopt_images(indexes, format_database_id(store.database_id), self.key)
+        self.rows.fill(store, self.pieces(check), indexes if self.takes_images else None, self.key)
 
-    def _steps(self, indexes: Path | None, check: Check) -> Iterator[list[tuple[bytes, bytes]]]:
+
+class Rows:
+    """What fills a store from the pieces of a chain. It needs no access to the files."""
+
+    def __init__(self, summary: Summary, blocks: list[tuple[Piece, bytes]], name: str) -> None:
+        """blocks: those that the summary lists, packed. name: of the last file, for messages."""
+        self.summary = summary
+        self.blocks = blocks
+        self.count = 0  # of the rows that are restored so far
+        self._name = name
+
+    def plain(self, wanted: Piece) -> Iterator[bytes]:
+        return (unpack(packed, self._name) for piece, packed in self.blocks if piece == wanted)
+
+    @with_our_errors
+    def fill(
+        self, store: DocumentStore, pieces: Iterable[tuple[Piece, bytes, str]], indexes: Path | None, key: Key | None
+    ) -> None:
+        """Fill a new store, which has this key and no writer yet. indexes: where the images of indexes go."""
+        source_id = base64.b64decode(self.summary.database_id + "==")
+        for step in self._steps(pieces, indexes):
+            self.count += restore_rows(store, source_id, step)
+        for records in map(read_entries, self.plain(Piece.COLLECTIONS)):
+            restore_records(store, True, records)
+        for records in map(read_entries, self.plain(Piece.DATABASE)):
+            restore_records(store, False, [each for each in records if not each[0].startswith(_LEFT_BEHIND)])
+        restore_state(store, self.summary.change_vector.encode(), self.count)
+        if indexes is not None:
+            adopt_images(indexes, format_database_id(store.database_id), key)
+
+    def _steps(
+        self, pieces: Iterable[tuple[Piece, bytes, str]], indexes: Path | None
+    ) -> Iterator[list[tuple[bytes, bytes]]]:
         """The rows of each transaction with their bitmaps. Images of indexes are written on the way."""
-        bitmaps = {NUMBER.unpack_from(plain)[0]: plain[NUMBER.size :] for plain in self._plain(Piece.BITMAP)}
+        bitmaps = {NUMBER.unpack_from(plain)[0]: plain[NUMBER.size :] for plain in self.plain(Piece.BITMAP)}
         step, size_bytes = [], 0
-        for piece, packed, name in self._pieces(check):
+        for piece, packed, name in pieces:
             if piece == Piece.INDEX and indexes is not None:
                 write_piece(indexes, unpack(packed, name))
             elif piece == Piece.ROWS:

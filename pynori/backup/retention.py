@@ -119,7 +119,8 @@ def delete_expired(destination: Destination, mark: str, current: str, retention:
             if retention.has_rule and chain.files[0].kind != "incremental":
                 (doubtful if is_behind or _is_cut_off(destination, chain.files[0]) else sound).append(chain)
         is_old = now - names.time_of(folder) > timedelta(milliseconds=limits.BACKUP_ABANDONED_MS)
-        if len(files) == 1 and (names.owner_of(folder)[1] == node_tag or is_old):  # another node may still be writing
+        is_empty = sum(not names.is_part(path) for path in files) == 1  # parts are of no use without a manifest
+        if is_empty and (names.owner_of(folder)[1] == node_tag or is_old):  # another node may still be writing
             _delete_rest(destination, folder, mark)
     for chain in retention.expired(sound, now, doubtful):
         for file in reversed(chain.files):
@@ -137,5 +138,7 @@ def _is_cut_off(destination: Destination, file: names.BackupFile) -> bool:
 
 def _delete_rest(destination: Destination, folder: str, mark: str) -> None:
     destination.delete_unfinished(folder)
+    for path in filter(names.is_part, destination.files(folder, 0)):
+        destination.delete(path)
     for name in (COPY_MARK, mark, mark + BEHIND):
         destination.delete(f"{folder}/{name}")

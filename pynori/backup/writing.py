@@ -11,7 +11,7 @@ samples are densest there.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import ExitStack, closing
 from datetime import datetime, timedelta
 
@@ -21,7 +21,7 @@ from pynori_core.tools import backup_rows, backup_standing
 from pynori import limits
 from pynori.backup import names
 from pynori.backup.blocks import blocks_of, digest_of, digests_in
-from pynori.backup.files import FileWriter, Piece, Sample, Summary, mark_of
+from pynori.backup.files import SHARDED_VERSION, VERSION, FileWriter, Piece, Sample, Summary, mark_of
 from pynori.backup.index_images import image_pieces
 from pynori.backup.source import Moment, Source
 from pynori.backup.working import Check, go_on
@@ -54,11 +54,15 @@ class Backup:
             now = max(now, names.time_of(previous.name) + timedelta(microseconds=1))
         self.folder = previous.folder if previous else names.folder_name(now, source.name, source.node_tag, self.kind)
         self.name = names.file_name(now, self.kind, self._key is not None)
-        self.path = f"{self.folder}/{self.name}".removeprefix("/")
+        self.shard: int | None = None  # its number, if this is a part of a sharded database's backup
         self.items = 0  # rows written so far
         self.size_bytes = 0
         self._etag = previous.last_etag if previous else 0
         self._latest_ticks = previous.latest_ticks if previous else 0
+
+    @property
+    def path(self) -> str:
+        return f"{self.folder}/{self.name}".removeprefix("/")
 
     @with_our_errors
     def _can_continue(self, previous: Summary) -> bool:
@@ -79,11 +83,16 @@ class Backup:
         if self._previous is None or self._last_etag() != self._etag:
             return True
         with self._source.moment() as moment:
-            if self._previous.doubt and not moment.doubt:
-                return True  # a restore takes only the new file by default
-            if self._previous.made_at > moment.time + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX):
+            if self._is_previous_doubtful(moment):
                 return True
             return b"".join(digest_of(*block, self._key) for block in blocks_of(moment)) != self._previous.blocks
+
+    def _is_previous_doubtful(self, moment: Moment) -> bool:
+        """Return whether a restore would pass over the previous file by default, but take one of this moment."""
+        assert self._previous is not None
+        if self._previous.doubt and not moment.doubt:
+            return True
+        return self._previous.made_at > moment.time + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX)
 
     @with_our_errors
     def write_here(self, sink: Callable[[bytes], object], check: Check = go_on) -> Summary:
@@ -99,7 +108,8 @@ class Backup:
                 threads.sleep(min(wait_ms, limits.BACKGROUND_PAUSE_MS_MAX))
                 check()
 
-        file, buffer = FileWriter(counted, self._key), bytearray(limits.BACKUP_PIECE_SIZE_BYTES)
+        file = FileWriter(counted, self._key, VERSION if self.shard is None else SHARDED_VERSION)
+        buffer = bytearray(limits.BACKUP_PIECE_SIZE_BYTES)
         with ExitStack() as stack:
             if self.kind == "snapshot":
                 stack.enter_context(self._source.keeping_deletions())  # the images have yet to hear of them
@@ -144,24 +154,30 @@ class Backup:
         self._latest_ticks = max(self._latest_ticks, ticks)
         return memoryview(buffer)[:size_bytes]
 
+    def _write_new_blocks(self, file: FileWriter, blocks: Iterable[tuple[Piece, bytes]]) -> bytes:
+        """Write the blocks that the previous file does not list, and return the digests of all."""
+        known = digests_in(self._previous.blocks if self._previous else b"")
+        digests = []
+        for piece, plain in blocks:
+            digests.append(digest_of(piece, plain, self._key))
+            if digests[-1] not in known:
+                file.add(piece, plain)
+        return b"".join(digests)
+
     def _write_blocks(self, file: FileWriter, moment: Moment) -> Summary:
         source, previous = self._source, self._previous
         documents, _, last_etag = moment.snapshot.counts()
         change_vector, _ = backup_standing(moment.snapshot, last_etag)
         samples = take_samples(moment.snapshot, last_etag, self._key)
-        known, digests = digests_in(previous.blocks if previous else b""), []
-        for piece, plain in blocks_of(moment):
-            digests.append(digest_of(piece, plain, self._key))
-            if digests[-1] not in known:
-                file.add(piece, plain)
+        blocks = self._write_new_blocks(file, blocks_of(moment))
         return Summary(
             id=SystemRand().random_bytes(16).hex(), folder=self.folder, name=self.name, kind=self.kind,
             previous_id=previous.id if previous else "", previous_name=previous.name if previous else "",
             database=source.name, database_id=source.database_id, node_tag=source.node_tag, made_at=moment.time,
             last_etag=last_etag, latest_ticks=self._latest_ticks, change_vector=change_vector,
             raft_index=moment.raft_index, documents=documents, items=self.items, key_mark=mark_of(self._key),
-            database_key_mark=mark_of(source.key), blocks=b"".join(digests), samples=samples,
-            doubt=moment.doubt,
+            database_key_mark=mark_of(source.key), blocks=blocks, samples=samples,
+            doubt=moment.doubt, shard=self.shard,
         )  # fmt: skip
 
 

@@ -10,9 +10,9 @@ from typing import Any
 import click
 import msgspec
 
-from pynori.backup.chains import RestorePoint, first_undoubted, restore_points
+from pynori.backup.chains import RestorePoint, first_undoubted, only_one_shard, restore_points
 from pynori.backup.destinations import destination_at
-from pynori.backup.names import UNKNOWN_TIME, backup_file
+from pynori.backup.names import UNKNOWN_TIME, backup_file, is_part
 from pynori.backup.order import RestoreOrder
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
@@ -112,6 +112,8 @@ def moment_of(text: str, now: datetime) -> datetime:
 
 def _points(backups: str, url: str | None) -> list[RestorePoint]:
     """Newest first."""
+    if is_part(backups):
+        raise only_one_shard(backups)
     if file := backup_file(backups):
         beside = _points(backups.removesuffix(file.name) or ".", url)
         if not (named := [each for each in beside if each.file_name.endswith(f"/{file.name}")]):

@@ -21,6 +21,7 @@ from pynori.cluster.commands.subscriptions import TABLE, key_of
 from pynori.cluster.consensus.store import SMALL_TABLES, Store
 from pynori.cluster.model.compare_exchange import POSITION, TRANSACTIONS, VALUES, read_transaction
 from pynori.cluster.model.records import RESTORING_ON, complete, group_id
+from pynori.cluster.model.sharding import SEPARATOR, State, state_of
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
 from pynori.embed.definitions import FolderDefinitions, data_directory_of, read_configuration
 from pynori.embed.store import INDEXES, NODE_TAG
@@ -93,6 +94,9 @@ class _StoppedSource(_FolderSource):
         self._state = state
         self._tables = state.load(SMALL_TABLES).tables
         self._record = self._tables["records"].get(self.name.lower())
+        is_retired = self._record is not None and state_of(self._record) is State.RETIRED
+        if SEPARATOR in self.name or is_retired:
+            raise OperationFailed(f"{self.name} is only a part of a sharded database. Back that up through its server.")
 
     @contextmanager
     def moment(self) -> Iterator[Moment]:

@@ -17,7 +17,7 @@ from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model.records import DEFAULTS
 from pynori.embed.definitions import data_directory_of, save_configuration, save_definitions
 from pynori.embed.store import INDEXES, make_store
-from pynori.errors import AlreadyExists, InvalidArgument, with_our_errors
+from pynori.errors import AlreadyExists, InvalidArgument, NotSupportedInSharding, with_our_errors
 from pynori.parts.assembly import CONFIGURATIONS
 from pynori.runtime.folders import sync_directory
 from pynori.runtime.net.local_sockets import FileLock
@@ -40,6 +40,10 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
     if files[0].is_ravendb:
         return _import(order, files, directory)
     restoration = Restoration(order, files)
+    if restoration.summary.parts:
+        raise NotSupportedInSharding(
+            f"'{restoration.summary.database}' was sharded, and a folder cannot be. Restore it to the URL of a server."
+        )
     record = restoration.record
     with _building(directory) as hidden:
         with closing(make_store(hidden, restoration.key)) as store:

@@ -4,7 +4,8 @@ The shards stop taking parts of such batches, and finish those that they have. O
 no batch is half applied. They also stop applying cluster-wide transactions, and then all go up to the same raft index.
 Each shard takes its snapshot and goes on. Writes to a single shard never wait.
 
-A shard reports each step by pulling the next item of its call's input stream, which comes when all have got that far.
+A shard reports each step by pulling the next item of its call's input stream, which comes when it may go on.
+The shards stop their transactions one after the other, so that two cuts cannot wait for each other.
 """
 
 from __future__ import annotations
@@ -29,13 +30,18 @@ class Cut:
         self._shards = shards
         self._members = members
         self._choose_index = choose_index
-        self._ready = _Gate(len(members))
-        self._still = _Gate(len(members))
+        self._ready: set[int] = set()  # the positions of the members that wait for the cut
+        self._are_ready = asyncio.Event()
+        self._is_still = [asyncio.Event() for _ in members]
+        self._is_chosen = asyncio.Event()
         self._index = 0
 
     async def open_streams(self, name: str, arguments_of: Callable[[Shard], Sequence[Any]]) -> list[Streamed]:
         """Make a call that takes part in the cut on each shard. The caller ends the streams with `close_streams`."""
-        calls = [asyncio.ensure_future(self._call(shard, name, arguments_of(shard))) for shard in self._members]
+        calls = [
+            asyncio.ensure_future(self._call(position, name, arguments_of(shard)))
+            for position, shard in enumerate(self._members)
+        ]
         try:
             return await asyncio.gather(*calls)
         except BaseException:
@@ -45,38 +51,33 @@ class Cut:
             await close_streams([outcome for outcome in outcomes if isinstance(outcome, Streamed)])
             raise
 
-    async def _call(self, shard: Shard, name: str, arguments: Sequence[Any]) -> Streamed:
+    async def _call(self, position: int, name: str, arguments: Sequence[Any]) -> Streamed:
+        shard = self._members[position]
+
         def send(instance: Instance) -> Awaitable[Streamed]:
-            if shard.number in self._ready.arrived:  # the others count on the instance that has failed
+            if position in self._ready:  # the others count on the instance that has failed
                 raise ShardMoved(f"{shard.title} has failed while the shards agreed on their snapshots")
-            return self._shards.network.send(instance, name, arguments, self._orders(shard.number))
+            return self._shards.network.send(instance, name, arguments, self._orders(position))
 
         _, streamed = await self._shards.reach(shard, send, writes=False)
         return streamed
 
-    async def _orders(self, number: int) -> AsyncIterator[int]:
-        """Yield 0 when a shard is to stand still, and then the raft index of the cut."""
-        if self._ready.arrive(number):
-            self._ready.opened.set()
-        await self._ready.opened.wait()
+    async def _orders(self, position: int) -> AsyncIterator[int]:
+        """Yield 0 when a shard is to end its batches, 0 when it is to stop its transactions, and the raft index."""
+        self._ready.add(position)
+        if len(self._ready) == len(self._members):
+            self._are_ready.set()
+        await self._are_ready.wait()
         yield 0
-        if self._still.arrive(number):
+        if position:
+            await self._is_still[position - 1].wait()
+        yield 0
+        self._is_still[position].set()
+        if position == len(self._members) - 1:
             self._index = await self._choose_index()
-            self._still.opened.set()
-        await self._still.opened.wait()
+            self._is_chosen.set()
+        await self._is_chosen.wait()
         yield self._index
-
-
-class _Gate:
-    def __init__(self, count: int) -> None:
-        self.arrived: set[int] = set()
-        self.opened = asyncio.Event()
-        self._count = count
-
-    def arrive(self, number: int) -> bool:
-        """Note that a shard waits, and return whether it is the last one."""
-        self.arrived.add(number)
-        return len(self.arrived) == self._count
 
 
 async def close_streams(streams: Sequence[Streamed]) -> None:

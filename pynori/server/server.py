@@ -151,7 +151,7 @@ class Server:
         self.pressure = PressureWatch(None if directory is None else directory.path, clock)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
         self.databases.removal.reports.is_damaged = self.scrubber.is_damaged
-        self.backups = Backups(self.databases, state, settings, clock)
+        self.backups = Backups(self.databases, self.sharding, state, settings, clock)
         self.supervision = Supervision(state, self.databases, self._free_and_total_bytes, settings, clock)
         self.url = settings.public_url or settings.server_url
         self.tcp_url = settings.tcp_url or ""

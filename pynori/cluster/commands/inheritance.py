@@ -12,6 +12,7 @@ from typing import Any
 from pynori_core.documents import id_bucket
 
 from pynori.cluster.commands import subscriptions
+from pynori.cluster.commands.backups import backup_tasks
 from pynori.cluster.commands.view import View
 from pynori.cluster.model import sharding
 from pynori.cluster.model.lineage import common_vector
@@ -40,6 +41,14 @@ def inherit_positions(
             statuses[id] = {**statuses.get(id, {}), script: progress}
     if statuses:
         view.put(STATUSES, target.name.lower(), statuses)
+
+
+def pass_backup_statuses(view: View, old_name: str, new_name: str) -> None:
+    """Give the statuses of a database's backups to the group that is its first shard from now on."""
+    ids = {"0", *(str(task["TaskId"]) for task in backup_tasks(view.record(new_name)))}  # 0 is for one-time backups
+    passed = {id: status for id, status in (view.get(STATUSES, old_name.lower()) or {}).items() if id in ids}
+    if passed and new_name != old_name:
+        view.put(STATUSES, new_name.lower(), {**(view.get(STATUSES, new_name.lower()) or {}), **passed})
 
 
 def etl_tasks_of(record: Record, list_names: Sequence[str] = _ETL_LISTS) -> list[Mapping[str, Any]]:

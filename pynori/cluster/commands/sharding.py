@@ -117,6 +117,7 @@ def switch(view: View, fields: Fields, index: int) -> None:
     for source in sources:
         _set_state(view, source.name, State.RETIRED, index)
     _end(view, shard_map, targets[0].name, {"Outcome": "Completed", "EndedAt": fields["at"]}, index)
+    inheritance.pass_backup_statuses(view, shard_map.record_name, _map(view, fields["database"]).record_name)
 
 
 def cancel(view: View, fields: Fields, index: int) -> None:
@@ -175,6 +176,8 @@ def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], 
     for tag in nodes[len(members) :]:
         topology = database_topology.add(topology, tag)
     own = {"Number": number, "Buckets": group["Buckets"], "State": state.value, "Since": index}
+    if group.get("Lineage"):  # of a restored shard
+        own["Lineage"] = group["Lineage"]
     record = {**sharding.shared_fields(like), "DatabaseName": name, "RollingIndexes": {}, SHARD: own}
     view.put_record({**record, "Topology": databases.stamped(topology, index)}, index)
     view.put("creating", name.lower(), {"nodes": nodes})

@@ -28,7 +28,7 @@ BITMAPS_CACHED: Final = 64  # of 128 KB each
 ORIGINAL: Final = -1  # the number of the group of a database that is being converted; it keeps the plain name
 
 # The fields in which the records of one database's groups may differ.
-OWN_FIELDS: Final = frozenset(("DatabaseName", "Etag", "Topology", "RollingIndexes", "RestoringOnNode", SHARD))
+OWN_FIELDS: Final = frozenset(("DatabaseName", "Etag", "Topology", "RollingIndexes", SHARD))
 
 Buckets = tuple[tuple[int, int], ...]  # ascending ranges that do not touch, each from its start to before its end
 ALL_BUCKETS: Final[Buckets] = ((0, BUCKET_COUNT),)

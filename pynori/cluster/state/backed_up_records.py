@@ -11,6 +11,7 @@ import msgspec
 from pynori.cluster.commands import subscriptions
 from pynori.cluster.commands.backups import LIST_NAME, ORIGIN, backup_tasks
 from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record, all_tasks
+from pynori.cluster.model.sharding import is_shard, plain_name, without_sharding
 
 _OF_CLUSTER = (
     "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
@@ -19,6 +20,8 @@ _OF_CLUSTER = (
 
 def backed_up(record: Record) -> Record:
     """Without its place in the cluster, and without the copies of server-wide tasks."""
+    if is_shard(record):
+        record = {**without_sharding(record), "DatabaseName": plain_name(record["DatabaseName"])}
     own = {field: value for field, value in record.items() if field not in _OF_CLUSTER}
     return own | {LIST_NAME: [task for task in backup_tasks(record) if not task.get(ORIGIN)]}
 

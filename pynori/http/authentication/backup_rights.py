@@ -12,6 +12,7 @@ from typing import Any
 
 from pynori.cluster.commands.backups import ORIGIN
 from pynori.cluster.model import records
+from pynori.cluster.model.sharding import plain_name
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.runtime import log
@@ -23,7 +24,7 @@ from pynori.server.tasks.backups.definition import Configuration
 async def admit_backup(request: Request, configuration: Configuration, record: Mapping[str, Any] | None) -> None:
     """record: None for all databases. Raises: Forbidden, BadRequest."""
     places, is_encrypted = request.server.backups.places, bool(record and records.is_encrypted(record))
-    if record is None or not await asyncio.to_thread(places.is_own, configuration, record["DatabaseName"]):
+    if record is None or not await asyncio.to_thread(places.is_own, configuration, plain_name(record["DatabaseName"])):
         request.require(Permission.OPERATOR, "a backup outside the database's folder in Backup.LocalRootPath")
     if is_encrypted and configuration.encryption == "None":
         request.require(Permission.OPERATOR, "an unencrypted backup of an encrypted database")

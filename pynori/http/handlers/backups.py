@@ -10,6 +10,7 @@ from urllib.parse import quote
 import msgspec
 
 from pynori.cluster.commands.backups import SERVER_WIDE
+from pynori.cluster.model.sharding import plain_name
 from pynori.errors import InvalidArgument, StorageFailed
 from pynori.http.authentication.backup_rights import admit_backup, admit_steering
 from pynori.http.core.access import Permission
@@ -24,7 +25,7 @@ from pynori.server.base.operations import Operation
 from pynori.server.databases.ongoing import BACKUP, known_task, named
 from pynori.server.tasks.backups import shapes
 from pynori.server.tasks.backups.definition import configuration_of, plan_of, with_day_matching
-from pynori.server.tasks.backups.status import FEATURE
+from pynori.server.tasks.backups.status import FEATURE, leading_group
 from pynori.server.tasks.responsible import responsible_node
 
 # ---- one database
@@ -95,8 +96,9 @@ async def test_destinations(request: Request) -> Response:
 
 
 def _steered_task(request: Request, database: str) -> dict[str, Any]:
-    task = known_task(request.server.state.records.shared(database), BACKUP, request.number("taskid", 0))
-    request.note(database=database, task=task["TaskId"])
+    state = request.server.state
+    task = known_task(state.records.shared(leading_group(state, database)), BACKUP, request.number("taskid", 0))
+    request.note(database=plain_name(database), task=task["TaskId"])
     admit_steering(request, task)
     return task
 
@@ -104,10 +106,10 @@ def _steered_task(request: Request, database: str) -> dict[str, Any]:
 async def _passed_on(request: Request, name: str, task: dict[str, Any], **query: str) -> Response | None:
     """The answer of the node that is responsible for a task. None: this node has to act."""
     state = request.server.state
-    node = responsible_node(state.records.shared(name), task["TaskId"])
+    node = responsible_node(state.records.shared(leading_group(state, name)), task["TaskId"])
     if request.flag("here") or node in ("", state.node_tag, *state.away()):
         return None
-    path = request.route.path.replace("{db}", quote(name))
+    path = request.route.path.replace("{db}", quote(plain_name(name)))
     query |= {"taskId": task["TaskId"], "here": "true"}
     answer = await relay(state.node_urls("")[node], state.tls, path, query)
     return None if answer is None else Response(200, answer)

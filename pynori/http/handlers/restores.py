@@ -20,7 +20,10 @@ from pynori.security.keys import Key
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXT, not_supported, typed
 from pynori.server.transfer.restores import Restore
 
-MISSING = {"DataDirectory": "a separate data directory for a database", "ShardRestoreSettings": "sharded databases"}
+MISSING = {
+    "DataDirectory": "a separate data directory for a database",
+    "ShardRestoreSettings": "choosing the shards of a restored database, which gets those of its backup",
+}
 
 
 async def points(request: Request) -> Response:

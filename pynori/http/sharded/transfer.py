@@ -13,13 +13,15 @@ from typing import Any, Final
 
 import msgspec
 
-from pynori.http.core.response import Response, json_response
+from pynori.http.core.response import Answer, Response, json_response, settle
 from pynori.http.handlers.items import ids_of
 from pynori.http.sharded import exports
+from pynori.http.sharded.forwarding import run_here, shard_request
 from pynori.http.sharded.orchestrator import Orchestrator
 from pynori.http.sharded.rules import ANY_SHARD, DEFINITION, Rules, own, refused
 from pynori.orchestrator.shards import together
 from pynori.server.server import Server
+from pynori.server.transfer import shard_restores
 
 _DUMPS: Final = "pynori.server.transfer.shard_dumps"
 
@@ -36,12 +38,23 @@ async def versions(orchestrator: Orchestrator) -> Response:
     return json_response([version_of[id] for id in ids])
 
 
+async def back_up(orchestrator: Orchestrator) -> Answer:
+    """Run a request about backups on this node, whose folders it may name. A node without a shard passes it on."""
+    request = orchestrator.request
+    for opened in request.server.sharding.local_instances(orchestrator.map.name):
+        if opened.shard.instance is not None and opened.shard.instance.shard.is_current and not opened.is_retired:
+            return await settle(run_here(opened, shard_request(request)))
+    return await settle(orchestrator.forward(orchestrator.any_shard()))
+
+
 def register(server: Server) -> None:
     """Add the calls that these routes make on the shards."""
     calls = server.sharding.calls
     calls.register(exports.CALL, partial(exports.serve_export, server), takes_input=True)
     calls.register("dump", partial(_imported(_DUMPS, "serve_dump"), server), takes_input=True)
     calls.register("dumped collections", _imported(_DUMPS, "serve_collections"))
+    calls.register_for_node(shard_restores.CHECK, partial(shard_restores.serve_check, server))
+    calls.register_for_node(shard_restores.FILL, partial(shard_restores.serve_fill, server))
 
 
 def _imported(module: str, name: str) -> Callable[..., Any]:
@@ -49,20 +62,20 @@ def _imported(module: str, name: str) -> Callable[..., Any]:
     return lambda *arguments: getattr(import_module(module), name)(*arguments)
 
 
+_BACKUP = own(back_up, "any shard")
 _NO_COPY = refused(
-    "cannot be copied item by item, because each shard has its own etags. "
-    "Use 'pynori export' and 'pynori import', or a dump."
+    "cannot be copied item by item, because each shard has its own etags. Use 'pynori export' and 'pynori import'. "
+    "To get a sharded copy, you can also copy to an unsharded database and convert that."
 )
-_NOT_YET = refused("does not support this request")
 
 RULES: Rules = {
-    "POST /admin/backup": _NOT_YET,
-    "POST /admin/backup/database": _NOT_YET,
-    "POST /admin/backup/test": _NOT_YET,
+    "POST /admin/backup": _BACKUP,
+    "POST /admin/backup/database": _BACKUP,
+    "POST /admin/backup/test": _BACKUP,
     "GET /admin/items": _NO_COPY,
     "POST /admin/items": _NO_COPY,
     "POST /admin/items/chunks": _NO_COPY,
-    "POST /admin/periodic-backup": _NOT_YET,
+    "POST /admin/periodic-backup": DEFINITION,
     "POST /bulk_insert": ANY_SHARD,
     "POST /docs/versions": own(versions, "by id"),
     "GET /export": own(exports.export, "each shard"),

@@ -21,7 +21,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record, check_name, instances
 from pynori.cluster.state import ClusterState
-from pynori.documents.database import DatabaseOptions
+from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import (
     AlreadyExists,
     InvalidArgument,
@@ -246,6 +246,8 @@ class Databases(OpenDatabases):
 
     async def _delete_sharded(self, name: str, hard: bool) -> int:
         """Delete all groups of a sharded database, and wait until this node has followed."""
+        if self._state.records.restoring_on(self._state.sharded.record_name(name)):
+            hard = True  # no later database may take over half of the files
         raft_index, names = await self._state.sharded.propose("delete", name=name, hard=hard, spared=[])
         for group_name in names:
             await self._instances.follow(group_name.lower())
@@ -367,6 +369,7 @@ class Databases(OpenDatabases):
     async def _set_shards_disabled(self, name: str, shard_map: sharding.ShardMap, disabled: bool) -> int:
         if sharding.SEPARATOR in name:
             raise OperationFailed(f"'{name}' is a shard. Only its whole database can be disabled or enabled.")
+        self._refuse_restoring(name)
         records = self._state.records
         raft_index = await records.update(shard_map.record_name, lambda record: record.update(Disabled=disabled))
         for group in shard_map.groups:
@@ -411,21 +414,45 @@ class Databases(OpenDatabases):
         self._refuse_restoring(name)
         self._restores[name.lower()] = operation
         try:
-            await self.loading.make_room(name, limits.FILES_PER_ENCRYPTED_ENVIRONMENT)
-            async with self.turn(name):
-                await self._instances.finish_deletion(name)
+            async with self.making(name):
                 yield
         finally:
             del self._restores[name.lower()]
 
+    @contextlib.asynccontextmanager
+    async def making(self, name: str) -> AsyncIterator[None]:
+        """Hold the turn of a database or a shard whose files a restore makes."""
+        await self.loading.make_room(name, limits.FILES_PER_ENCRYPTED_ENVIRONMENT)
+        async with self.turn(name):
+            await self._instances.finish_deletion(name)
+            yield
+
+    async def serve_made(self, name: str, database: Database) -> None:
+        """Serve a shard that a restore has made, and tell the cluster."""
+        await self.serve(name, database)
+        self._instances.note_creation(name)
+
+    def refuse_kept_files(self, name: str) -> None:
+        """Raise AlreadyExists if the folder that a restore would make is there."""
+        if self.files.exist(name) and self._state.files.deleted_here(name) is None:
+            raise AlreadyExists(
+                f"cannot restore to {name}: the files of a deleted database are in {self.files.path(name)}"
+            )
+
     def _refuse_restoring(self, name: str) -> None:
-        if name.lower() in self._restores or self._state.records.restoring_on(name):
+        if name.lower() in self._restores or self._state.records.restoring_on(self._state.sharded.record_name(name)):
             raise AlreadyExists(f"database '{name}' is being restored")
 
     async def abandon_restores(self) -> None:
         """Delete what failed restores of this node have left. Without a majority the next call does it."""
+        for shard_map in self._state.sharded.all():
+            if shard_map.name.lower() not in self._restores and self._is_abandoned(shard_map.record_name):
+                with contextlib.suppress(PynoriError):
+                    await self._state.sharded.propose(
+                        "delete", name=shard_map.name, hard=True, spared=[], keeps_permissions=True
+                    )
         for key in self._state.files.noted_here():  # a reserved database counts as not made yet
-            if key in self._restores or not self._is_abandoned(key):
+            if key in self._restores or sharding.SEPARATOR in key or not self._is_abandoned(key):
                 continue
             with contextlib.suppress(PynoriError, OSError):
                 async with self.turn(key):

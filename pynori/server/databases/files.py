@@ -106,14 +106,14 @@ class DatabaseFiles:
 
     def _options_now(self, name: str) -> DatabaseOptions:
         """The options with the node's present tag, which changes when the node joins a cluster."""
-        return replace(self._options, node_tag=self._state.node_tag, key=self._key(name), buckets=self._buckets(name))
+        return replace(self._options, node_tag=self._state.node_tag, key=self.key_of(name), buckets=self._buckets(name))
 
     def _buckets(self, name: str) -> bytes | None:
         if sharding.SEPARATOR not in name or not self._state.records.has(name):
             return None
         return sharding.bitmap(sharding.Shard.of(self._state.records.shared(name)).buckets)
 
-    def _key(self, name: str) -> Key | None:
+    def key_of(self, name: str) -> Key | None:
         """The record says whether there must be one; the files do so only when it is gone. Raises: WrongKey."""
         records = self._state.records
         if not (records.is_encrypted(name) if records.has(name) else any(map(is_encrypted, self.folders_named(name)))):

@@ -9,6 +9,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.model import shard_table, topology
+from pynori.cluster.model.sharding import plain_name
 from pynori.config import OPTIONS
 from pynori.errors import Unavailable
 from pynori.server.monitor.service import Monitor
@@ -67,7 +68,13 @@ def of_cluster(monitor: Monitor, backups: Backups) -> Facts:
     for key, group in state.records.topologies().items():
         name = state.records.shared(key)["DatabaseName"]
         nodes = [*group["Members"], *group["Promotables"], *group["Rehabs"]]
-        databases.append({"Name": name, "Nodes": nodes, "Backup": _backup(name in scheduled, name in failing)})
+        databases.append(
+            {
+                "Name": name,
+                "Nodes": nodes,
+                "Backup": _backup(plain_name(name) in scheduled, plain_name(name) in failing),
+            }
+        )
     voters = list(topology.urls(state.topology, topology.MEMBER))
     return {"Voters": voters, "Databases": databases, "Shards": _shards(monitor)}
 

@@ -49,7 +49,7 @@ class ShardChanges:
         name = record["DatabaseName"]
         self._state.records.check_creation()
         await self._state.found()
-        await self._require_upgrade()
+        await self.require_upgrade()
         if self._state.records.has(name) or self._state.sharded.get(name):
             raise AlreadyExists(f"Database '{name}' already exists!")
         numbers, wanted, is_dynamic = _asked_shards(asked)
@@ -177,7 +177,7 @@ class ShardChanges:
         reason: str,
         replication_factor: int = 0,
     ) -> int:
-        await self._require_upgrade()
+        await self.require_upgrade()
         record = self._state.records.shared(sources[0].name)
         if record["Disabled"] or record.get(records.RESTORING_ON):
             raise OperationFailed(f"database '{name}' is disabled or being restored, so it cannot be resharded")
@@ -211,7 +211,7 @@ class ShardChanges:
         state = sharding.State.SERVING
         return Shard(record["DatabaseName"], sharding.ORIGINAL, group_id, ALL_BUCKETS, state, record["Topology"])
 
-    async def _require_upgrade(self) -> None:
+    async def require_upgrade(self) -> None:
         if not await self._state.supports(levels.LEVEL):
             raise OperationFailed("sharding needs version 0.3.0 or later on every node, and all of them must respond")
 

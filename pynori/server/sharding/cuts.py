@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from typing import Final
+from collections.abc import Awaitable, Callable
+from typing import Any, Final, TypeVar
 
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationFailed, ShardMoved, ShardUnavailable
@@ -15,12 +14,15 @@ from pynori.runtime.net.calls import Items
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 
+Result = TypeVar("Result")
+
 POLL_S: Final = 0.002  # between two looks at the batches that have yet to end
 
 
-@asynccontextmanager
-async def at_cut(opened: OpenDatabase, state: ClusterState, orders: Items) -> AsyncIterator[int]:
-    """Wait for the cut, and yield its raft index. The block takes this shard's snapshot, and does not wait.
+async def take_at_cut(
+    opened: OpenDatabase, state: ClusterState, orders: Items, take: Callable[[int], Result]
+) -> Result:
+    """Wait for the cut, and return the result of `take`, which gets its raft index and takes this shard's snapshot.
 
     Raises ShardMoved if the shard is being replaced, and OperationFailed if the shards do not come to rest.
     """
@@ -30,23 +32,54 @@ async def at_cut(opened: OpenDatabase, state: ClusterState, orders: Items) -> As
     await anext(orders)
     for problem in instance.intents.problems():
         raise ShardUnavailable(f"{instance.shard.title} has an unfinished batch: {problem.text}")
-    instance.cut_count += 1
+    hold = _Hold(opened, instance, state, orders)
+    holding = asyncio.ensure_future(hold.run(take))
     try:
-        async with asyncio.timeout(HOLD_S_MAX):
-            await _until_without_parts(instance)
-            async with opened.transactions.standing_still() as apply_until:
-                index = await anext(orders)
-                await state.wait_for_index(index)
+        return await asyncio.shield(holding)  # a transaction that is cancelled midway would be applied again
+    except asyncio.CancelledError:
+        hold.abandoned.set_result(None)
+        await asyncio.gather(holding, return_exceptions=True)
+        raise
+
+
+class _Hold:
+    """The time for which one shard holds batches and transactions back for a cut."""
+
+    def __init__(self, opened: OpenDatabase, instance: ShardInstance, state: ClusterState, orders: Items) -> None:
+        self._opened = opened
+        self._instance = instance
+        self._state = state
+        self._orders = orders
+        self._loop = asyncio.get_running_loop()
+        self._deadline = self._loop.time() + HOLD_S_MAX
+        self.abandoned: asyncio.Future[None] = self._loop.create_future()
+
+    async def run(self, take: Callable[[int], Result]) -> Result:
+        instance = self._instance
+        instance.cut_count += 1
+        try:
+            await self._wait_for(_until_without_parts(instance))
+            await self._wait_for(anext(self._orders))
+            async with self._opened.transactions.standing_still() as apply_until:
+                index = await self._wait_for(anext(self._orders))
+                await self._wait_for(self._state.wait_for_index(index))
                 await apply_until(index)
                 instance.admit()  # otherwise its successors may have written what this snapshot lacks
-                yield index
-    except TimeoutError:
-        raise OperationFailed(
-            f"{instance.shard.title} has waited {HOLD_S_MAX:.0f} seconds for the end of batches over several shards, "
-            "so there is no consistent snapshot. Try again."
-        ) from None
-    finally:
-        instance.cut_count -= 1
+                return take(index)
+        finally:
+            instance.cut_count -= 1
+
+    async def _wait_for(self, step: Awaitable[Result]) -> Result:
+        """Return the result of a step, unless the time is up or nobody needs the cut any more."""
+        running = asyncio.ensure_future(step)
+        awaited: list[asyncio.Future[Any]] = [running, self.abandoned]
+        await asyncio.wait(awaited, timeout=self._deadline - self._loop.time(), return_when=asyncio.FIRST_COMPLETED)
+        if running.cancel():
+            raise OperationFailed(
+                f"{self._instance.shard.title} has waited in vain for the end of batches over several shards, so "
+                "there is no consistent snapshot. Try again."
+            )
+        return running.result()
 
 
 async def _until_without_parts(instance: ShardInstance) -> None:

@@ -19,6 +19,7 @@ from pynori.backup import names
 from pynori.backup.source import Origin
 from pynori.cluster.commands.backups import ORIGIN, backup_tasks
 from pynori.cluster.model.records import Record, all_tasks
+from pynori.cluster.model.sharding import plain_name
 from pynori.errors import DatabaseDoesNotExist, PynoriError
 from pynori.replication.inquiry import inquire
 from pynori.runtime.net.address import Address, without_users
@@ -100,8 +101,10 @@ class Original:
     def _database_here_with(self, task: Mapping[str, Any]) -> str | None:
         """Return the name of a database of this cluster that has this task: the original, or a copy that runs it."""
         state = self._server.state
-        for key in state.tables["records"].keys() - {self._copy.lower()}:
-            record, is_original = state.records.shared(key), key == self._name.lower()
+        for key in state.tables["records"]:
+            if plain_name(key) == self._copy.lower():
+                continue
+            record, is_original = state.records.shared(key), plain_name(key) == self._name.lower()
             for other in all_tasks(record):
                 is_twin = (other["TaskId"], other.get("Name")) == (task["TaskId"], task["Name"])
                 if (
@@ -109,7 +112,7 @@ class Original:
                     if is_original
                     else is_twin and not other.get("Disabled")
                 ):
-                    return str(record["DatabaseName"])
+                    return plain_name(record["DatabaseName"])
         return None
 
     def _task_types(self, own_urls: Sequence[str]) -> dict[str, str] | None:

@@ -36,6 +36,7 @@ from pynori.server.server import Server
 from pynori.server.tasks.backups.definition import RESTORED_AT, RESTORED_FROM
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.server.transfer.restored_tasks import Original, RestoredTask, tasks_in
+from pynori.server.transfer.shard_restores import ShardRestore, verify_parts
 
 
 class Restore:
@@ -48,7 +49,8 @@ class Restore:
         self._name = name
         self._order = order
         self._operation = operation
-        self._group = ""  # of the record that reserves the name
+        self._record_name = name  # of the record that reserves the name; for a sharded database, of its first shard
+        self._group = ""  # of that record
         self._loop = asyncio.get_running_loop()
         self._progress_reported_ms = 0.0
         self._tasks: list[RestoredTask] = []
@@ -72,18 +74,15 @@ class Restore:
 
     def _check_name(self) -> None:
         name = check_name(self._name)
-        if self._state.records.has(name):
+        if self._state.records.has(name) or self._state.sharded.get(name):
             raise AlreadyExists(f"Cannot restore data to an existing database named {name}")
-        if self._databases.files.exist(name) and self._state.files.deleted_here(name) is None:
-            raise AlreadyExists(
-                f"cannot restore to {name}: the files of a deleted database are in {self._databases.files.path(name)}"
-            )
+        self._databases.refuse_kept_files(name)
 
     def _check(self) -> None:
         """Raise an error if the restore has to stop. Any thread may call this."""
         self._operation.check_killed()
         records, watch = self._state.records, self._server.disk_watch
-        if self._group and not (records.has(self._name) and records.group_id(self._name) == self._group):
+        if self._group and not (records.has(self._record_name) and records.group_id(self._record_name) == self._group):
             raise OperationCanceled(f"database '{self._name}' was deleted during its restore")
         if watch is not None and watch.last is not None and watch.last.refuses:
             raise DiskFull("the disk is too full for a restore")
@@ -96,6 +95,8 @@ class Restore:
     async def _rebuild(self, files: list[BackupFile]) -> dict[str, Any]:
         """Restore from Pynori's own backup files."""
         restoration = await in_own_thread(partial(Restoration, self._order, files), self._check)
+        if restoration.summary.parts:
+            return await self._rebuild_shards(restoration)
         async with self._databases.restoring(self._name, self._operation):
             await self._reserve(restoration.key)
             await self._put_agreed(restoration)
@@ -107,6 +108,24 @@ class Restore:
                 raise
             await self._databases.serve(self._name, database)
         return restoration.result()
+
+    async def _rebuild_shards(self, manifest: Restoration) -> dict[str, Any]:
+        """Restore a sharded database with the shards that it had."""
+        parts = await in_own_thread(partial(verify_parts, self._order, manifest.summary), self._check)
+        shards = ShardRestore(self._server, self._name, parts)
+        async with self._databases.restoring(self._name, self._operation):
+            self._check_name()
+            first = await shards.reserve(manifest.key)
+            self._record_name = first.name
+            self._group = first.group_id
+            manifest.record.pop(RECORD_FIELD, None)  # each shard has subscriptions of its own
+            await self._put_agreed(manifest)
+            await shards.put_agreed(self._order.disable_tasks)
+            self._operation.progress = {"Message": f"Restoring {len(parts)} shards"}
+            await shards.fill(self._check)
+            await self._finish(manifest.record, manifest.summary.database, manifest.origin)
+        await shards.until_served()
+        return manifest.result() | {"Message": f"Restored {len(parts)} shards"}
 
     async def _import(self, files: list[BackupFile]) -> dict[str, Any]:
         """Restore from RavenDB's backup files, by importing each as a dump."""
@@ -146,7 +165,7 @@ class Restore:
 
     async def _put_agreed(self, restoration: Restoration) -> None:
         """Restore what the cluster's state holds: subscriptions, identities and compare-exchange values."""
-        state, name = self._state, self._name
+        state, name = self._state, self._record_name
         for entry in restoration.record.pop(RECORD_FIELD, ()):
             self._check()
             entry["Disabled"] |= self._order.disable_tasks
@@ -183,7 +202,7 @@ class Restore:
 
         `restored` is empty for RavenDB's backups, whose import has already filled it.
         """
-        order, with_tasks = self._order, self._state.records.shared(self._name) | restored
+        order, with_tasks = self._order, self._state.records.shared(self._record_name) | restored
         if order.disable_tasks or order.start_tasks:
             self._tasks = [restored_task for restored_task, _ in tasks_in(with_tasks)]
         else:
@@ -203,4 +222,4 @@ class Restore:
             fill_reservation(record, restored, self._state.raft_index, stamp, paused)
             check_versions(self._state, record)
 
-        await self._state.records.update(self._name, change)
+        await self._state.records.update(self._record_name, change)

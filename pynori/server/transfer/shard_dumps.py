@@ -110,7 +110,7 @@ async def serve_dump(
     server: Server, opened: OpenDatabase, orders: Items, sent_options: dict[str, Any], collections: list[str]
 ) -> Streamed:
     """Stream this shard's pieces of the sections that the options ask for. The value says whether it has conflicts."""
-    sets = {name: frozenset(sent_options[name]) for name in ("types", "collections")}
+    sets: dict[str, Any] = {name: frozenset(sent_options[name]) for name in ("types", "collections")}
     options = DumpOptions(**(sent_options | sets))
     result = _Recorded(server.clock)
 

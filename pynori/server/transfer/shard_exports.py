@@ -13,7 +13,7 @@ from pynori.runtime.net.calls import Items, Streamed
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
-from pynori.server.sharding.cuts import at_cut, latest_index
+from pynori.server.sharding.cuts import latest_index, take_at_cut
 
 
 async def open_exports(server: Server, database: str, call: str, *arguments: Any) -> list[Streamed]:
@@ -27,8 +27,7 @@ async def export_at_cut(
     server: Server, opened: OpenDatabase, orders: Items, items_of: Callable[[DocumentSnapshot], Iterator[Any]]
 ) -> Items:
     """Return the items of this shard's snapshot. None of them may be None."""
-    async with at_cut(opened, server.state, orders):
-        snapshot = opened.database.snapshot()
+    snapshot = await take_at_cut(opened, server.state, orders, lambda index: opened.database.snapshot())
     return _ExportedItems(server, opened, snapshot, items_of(snapshot))
 
 

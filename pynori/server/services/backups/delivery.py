@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
+from datetime import datetime
+from itertools import filterfalse
 
 from pynori.backup import names
 from pynori.backup.chains import newest_summary, read_summary
@@ -39,10 +41,7 @@ class Delivery:
             yield_to_original(destination, source.name, self._mark, configuration.restored, began_at)
         previous, size_bytes = (None, 0) if is_full else self._end_of_chain(destination, last)
         is_snapshot = configuration.backup_type == "Snapshot"
-        self.backup = backup = Backup(
-            source, began_at, previous=previous, snapshot=configuration.has_indexes, key=configuration.key,
-            in_the_clear=configuration.encryption == "None",
-        )  # fmt: skip
+        self.backup = backup = self._begin(destination, began_at, previous)
         if self._mark and not backup.is_needed():
             return None
         if self._mark:
@@ -58,6 +57,17 @@ class Delivery:
             change_vector=summary.change_vector, raft_index=summary.raft_index,
         )  # fmt: skip
 
+    def _begin(self, destination: Destination, began_at: datetime, previous: Summary | None) -> Backup:
+        configuration = self._configuration
+        return Backup(
+            self._source,
+            began_at,
+            previous=previous,
+            snapshot=configuration.has_indexes,
+            key=configuration.key,
+            in_the_clear=configuration.encryption == "None",
+        )
+
     def _end_of_chain(self, destination: Destination, last: Made | None) -> tuple[Summary | None, int]:
         """The file to continue, and the size of its chain. The destination is asked: the status may lag behind it."""
         if not self._mark:
@@ -68,7 +78,7 @@ class Delivery:
             is_whole = sum(size for path, size in sizes.items() if path <= last_path) == last.chain_size_bytes
             if is_whole:
                 with contextlib.suppress(Corrupt, Archived):
-                    return read_summary(destination, max(sizes)), sum(sizes.values())
+                    return read_summary(destination, max(filterfalse(names.is_part, sizes))), sum(sizes.values())
         return None, 0
 
     @contextlib.contextmanager
@@ -98,4 +108,5 @@ def check_key(configuration: Configuration, is_encrypted: bool) -> None:
 
 def _sizes(destination: Destination, folder: str) -> dict[str, int]:
     sizes = destination.files(folder, 0)
-    return {file.path: sizes[file.path] for chain in names.chains(sizes) for file in chain.files}
+    paths = [file.path for chain in names.chains(sizes) for file in chain.files]
+    return {path: sizes[path] for path in (*paths, *filter(names.is_part, sizes))}

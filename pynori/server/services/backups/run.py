@@ -13,17 +13,22 @@ from pynori.backup.destinations import Destination
 from pynori.backup.retention import delete_expired, mark_name
 from pynori.backup.working import in_own_thread
 from pynori.cluster.commands.task_statuses import ONE_TIME
+from pynori.cluster.model.records import values_id
+from pynori.cluster.model.sharding import ORIGINAL, plain_name
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationCanceled, PynoriError, StorageFailed
+from pynori.orchestrator.shards import Network, Shards
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling.jobs import Job
+from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.services.backups.delivery import Delivery
+from pynori.server.services.backups.sharded import ShardedDelivery, ShardedSource
 from pynori.server.services.backups.source import doubt_about, source_of
 from pynori.server.tasks.backups import shapes
 from pynori.server.tasks.backups.definition import Configuration, Places, Plan
-from pynori.server.tasks.backups.status import DestinationStatus, Made, Progress, Statuses
+from pynori.server.tasks.backups.status import DestinationStatus, Made, Progress, Statuses, status_key
 from pynori.server.tasks.statuses import TaskKey
 
 T = TypeVar("T")
@@ -39,6 +44,8 @@ class Node:
     clock: Clock
     slots: asyncio.Semaphore  # one for each backup that may run
     current_plan: Callable[[TaskKey], Plan | None]  # None: the task is switched off, or gone
+    databases: Databases
+    network: Network  # to the shards of sharded databases
 
 
 class Run:
@@ -61,9 +68,11 @@ class Run:
         self._opened = opened
         self._configuration = configuration
         self._wanted = wanted
-        self._key = TaskKey(opened.name, opened.group_id, plan.id if plan else ONE_TIME)
-        self._mark = mark_name(opened.group_id, plan.id) if plan else ""
-        self._delivery = Delivery(source_of(opened, node.state, node.clock), configuration, self._mark, node.clock)
+        self._key = status_key(node.state, opened.name, plan.id if plan else ONE_TIME)
+        # A database keeps this id through all reshardings, so the task's retention still knows its earlier chains.
+        self._mark = mark_name(values_id(node.state.records.shared(opened.name)), plan.id) if plan else ""
+        self._shards = Shards(node.network, plain_name(opened.name))
+        self._delivery: Delivery | None = None
         self._began_at = self._advanced_at = node.clock.now()
         self._size_bytes = 0  # at `_advanced_at`
         self._progress_reported_ms = node.clock.monotonic_ms()
@@ -77,7 +86,7 @@ class Run:
 
     @property
     def progress(self) -> Progress:
-        backup = self._delivery.backup
+        backup = None if self._delivery is None else self._delivery.backup
         so_far = (backup.is_full, backup.items, backup.size_bytes) if backup else (any(self._wanted.values()), 0, 0)
         return Progress(self.operation.id, self._began_at, self._advanced_at, self._node.clock.now(), *so_far)
 
@@ -113,7 +122,7 @@ class Run:
         node, began_at = self._node, self._node.clock.now()
         known = node.statuses.get(self._key).destinations.get(kind, DestinationStatus())
         destination = await self._watched(partial(node.places.destination, self._configuration, kind))
-        file = await self._watched(partial(self._delivery.make, destination, is_full, known.last, self._may_be_behind))
+        file = await self._shards.retrying(partial(self._make, destination, is_full, known.last))
         full, incremental = known.full, known.incremental
         if file is not None:
             self._made[kind] = file
@@ -125,6 +134,19 @@ class Run:
             status.destinations[kind] = DestinationStatus(full, incremental, began_at, place, is_retention_due)
         if is_retention_due and full is not None:
             await self._delete_expired(kind, destination, full)
+
+    async def _make(self, destination: Destination, is_full: bool, last: Made | None) -> Made | None:
+        """Write one backup. Raises ShardMoved, and leaves nothing, if a resharding replaces a shard meanwhile."""
+        node, opened = self._node, self._opened
+        shard_map = node.state.sharded.maps.get(opened.name.lower())
+        if shard_map is None or shard_map.all_shards()[0].number == ORIGINAL:
+            self._delivery = Delivery(
+                source_of(opened, node.state, node.clock), self._configuration, self._mark, node.clock
+            )
+        else:
+            source = ShardedSource(opened, self._shards, node.databases, node.state, node.clock)
+            self._delivery = ShardedDelivery(source, self._configuration, self._mark, node.clock)
+        return await self._watched(partial(self._delivery.make, destination, is_full, last, self._may_be_behind))
 
     @property
     def _may_be_behind(self) -> bool:

@@ -2,6 +2,8 @@
 
 A missed backup is worse than a duplicate one. So a task goes on without a majority, and when the responsible node
 cannot be reached, the first member that can stands in for it, long before the supervisor gives the task away.
+
+The tasks of a sharded database belong to its first shard, whose node backs up all shards.
 """
 
 from __future__ import annotations
@@ -20,6 +22,7 @@ from pynori.backup.schedule import Due
 from pynori.cluster.commands.backups import backup_tasks
 from pynori.cluster.commands.task_statuses import STATUSES
 from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import OperationFailed
@@ -31,10 +34,12 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.services.backups import shard_part
 from pynori.server.services.backups.run import Node, Run, note_failure
+from pynori.server.sharding.service import ShardingService
 from pynori.server.tasks.backups import shapes
 from pynori.server.tasks.backups.definition import Configuration, Places, Plan, plan_of
-from pynori.server.tasks.backups.status import DestinationStatus, Status, Statuses
+from pynori.server.tasks.backups.status import DestinationStatus, Status, Statuses, leading_group, status_key
 from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey
 
@@ -55,14 +60,21 @@ class DueBackup(Task):
 class Backups(Service):
     """The backups of one node. Belongs to one event loop."""
 
-    def __init__(self, databases: Databases, state: ClusterState, settings: Settings, clock: Clock) -> None:
+    def __init__(
+        self, databases: Databases, sharding: ShardingService, state: ClusterState, settings: Settings, clock: Clock
+    ) -> None:
         self.places = Places(settings)
         # By lower-case name, when a database's next backup is due. A look must cost little for those with nothing due.
         self._due_at: dict[str, datetime] = {}
         self._looked_at = clock.now()
         self._statuses = Statuses(state, lambda database: self._due_at.pop(database.lower(), None))
         slots = asyncio.Semaphore(settings.backups_running_max)
-        self._node = Node(state, self._statuses, self.places, clock, slots, self._current_plan)
+        self._node = Node(
+            state, self._statuses, self.places, clock, slots, self._current_plan, databases, sharding.network
+        )
+        self._sharding = sharding
+        sharding.calls.register(shard_part.WRITE, partial(shard_part.serve_part, state, clock), takes_input=True)
+        sharding.calls.register(shard_part.IS_NEEDED, partial(shard_part.serve_is_needed, state, clock))
         self._databases = databases
         self._state = state
         self._settings = settings
@@ -103,7 +115,7 @@ class Backups(Service):
 
     def start_task(self, opened: OpenDatabase, plan: Plan, wanted: Mapping[str, bool]) -> Run:
         """Start a run of a backup task. Raise OperationFailed if the task is already running."""
-        key = TaskKey(opened.name, opened.group_id, plan.id)
+        key = self._key(opened.name, plan.id)
         if key in self._runs:
             raise OperationFailed(
                 f"the backup '{plan.name}' is already running, as operation {self._runs[key].operation.id}"
@@ -130,7 +142,13 @@ class Backups(Service):
 
     def last_success(self, database: str) -> datetime | None:
         """When the last backup began that succeeded, whether a task made it or a request."""
-        ids = [0, *(task["TaskId"] for task in backup_tasks(self._state.records.shared(database)))]
+        ids = [
+            0,
+            *(
+                task["TaskId"]
+                for task in backup_tasks(self._state.records.shared(leading_group(self._state, database)))
+            ),
+        ]
         destinations = (destination for id in ids for destination in self.status(database, id).destinations.values())
         return max((destination.current_at for destination in destinations if destination.current_at), default=None)
 
@@ -139,6 +157,7 @@ class Backups(Service):
 
     def shape(self, database: str, task_id: int) -> dict[str, Any]:
         """What clients read of a task beside its definition."""
+        database = leading_group(self._state, database)
         plan, status = self._plans.get(database.lower(), {}).get(task_id), self.status(database, task_id)
         due = self.next_backup(plan, status) if isinstance(plan, Plan) else None
         error = plan if isinstance(plan, str) else self._error(plan, status) if plan else status.error
@@ -152,7 +171,7 @@ class Backups(Service):
         return (each for database in self._plans for each in self._plans_of(database))
 
     def _plans_of(self, database: str) -> list[tuple[str, Plan]]:
-        name = self._state.records.shared(database)["DatabaseName"]
+        name = plain_name(self._state.records.shared(database)["DatabaseName"])
         return [(name, plan) for plan in self._plans[database].values() if isinstance(plan, Plan)]
 
     def _current_plan(self, key: TaskKey) -> Plan | None:
@@ -165,7 +184,7 @@ class Backups(Service):
             record = self._state.records.shared(key)
             for task in backup_tasks(record):
                 if isinstance(why := plans.get(task["TaskId"]), str):
-                    yield record["DatabaseName"], task, why
+                    yield plain_name(record["DatabaseName"]), task, why
 
     def problems(self) -> list[Problem]:
         """One for each task that has failed or is late, on whichever node."""
@@ -190,8 +209,7 @@ class Backups(Service):
     # ---- following the cluster
 
     def _key(self, database: str, task_id: int) -> TaskKey:
-        records = self._state.records
-        return TaskKey(records.shared(database)["DatabaseName"], records.group_id(database), task_id)
+        return status_key(self._state, database, task_id)
 
     def _state_changed(self, changed: Changed) -> None:
         for table, key in changed:
@@ -199,12 +217,26 @@ class Backups(Service):
                 self._due_at.pop(key, None)
             if table == "records":
                 self._read_plans(key)
-            elif table == STATUSES and self._state.records.has(key) and (opened := self._databases.look_up(key)[0]):
-                opened.backups.follow(self._state.records.shared(key))
+            elif table == STATUSES and self._state.records.has(key):
+                self._follow_statuses(key)
+        # Another group may lead now, although its own record has not changed.
+        databases = {plain_name(key) for table, key in changed if table == "records"}
+        for database in databases & self._state.sharded.maps.keys():
+            for group in self._state.sharded.maps[database].groups:
+                self._read_plans(group.name.lower())
+
+    def _follow_statuses(self, key: str) -> None:
+        """Let the instances of a database on this node release the tombstones that its backups have."""
+        if key != leading_group(self._state, key).lower():
+            return
+        for opened in {self._databases.look_up(key)[0], *self._sharding.local_instances(key)}:
+            if opened is not None:
+                opened.backups.follow(self._state.records.shared(opened.name))
 
     def _read_plans(self, key: str) -> None:
         records, before = self._state.records, self._plans.pop(key, {})
-        for task in backup_tasks(records.shared(key)) if records.has(key) and not records.is_disabled(key) else ():
+        is_leading = records.has(key) and leading_group(self._state, key).lower() == key
+        for task in backup_tasks(records.shared(key)) if is_leading and not records.is_disabled(key) else ():
             if not task.get("Disabled"):
                 plans = self._plans.setdefault(key, {})
                 try:
@@ -213,7 +245,7 @@ class Backups(Service):
                     plans[task["TaskId"]] = f"the backup '{task['Name']}' cannot run: {error}"
                 self._changed.set()
         for task_id in before.keys() - self._plans.get(key, {}).keys() if records.has(key) else ():
-            self._stop(self._key(key, task_id))
+            self._stop(TaskKey(records.shared(key)["DatabaseName"], records.group_id(key), task_id))
 
     def _stop(self, key: TaskKey) -> None:
         """Stop a task's running backup, if any, without skipping it: the backup stays due."""

@@ -11,8 +11,11 @@ from pathlib import Path
 from pynori import limits
 from pynori.backup.chains import WITHOUT_MAJORITY
 from pynori.backup.source import Moment, Origin, Source
+from pynori.backup.working import Check, go_on, wait_on_loop
 from pynori.cluster.commands.subscriptions import TABLE, key_of
+from pynori.cluster.consensus.store import Dump
 from pynori.cluster.model.compare_exchange import VALUES
+from pynori.cluster.model.records import values_id
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
 from pynori.runtime.clock import Clock, SystemClock
@@ -21,7 +24,7 @@ from pynori.server.databases.open_database import OpenDatabase
 
 def source_of(opened: OpenDatabase, state: ClusterState, clock: Clock | None = None) -> Source:
     """Called on the event loop."""
-    return _ServedSource(opened, state, clock or SystemClock())
+    return ServedSource(opened, state, clock or SystemClock())
 
 
 def doubt_about(opened: OpenDatabase, state: ClusterState) -> str:
@@ -35,12 +38,15 @@ def doubt_about(opened: OpenDatabase, state: ClusterState) -> str:
     return ""
 
 
-class _ServedSource(Source):
+class ServedSource(Source):
+    """An instance on this node. It is made on the event loop."""
+
     def __init__(self, opened: OpenDatabase, state: ClusterState, clock: Clock) -> None:
         database = opened.database
         super().__init__(
             opened.name, database.id, state.node_tag, database.options.key, database.snapshot, opened.indexes.directory
         )
+        self.check: Check = go_on  # ends the wait for a moment
         self._opened = opened
         self._state = state
         self._clock = clock
@@ -49,7 +55,7 @@ class _ServedSource(Source):
     @contextmanager
     def moment(self) -> Iterator[Moment]:
         with ExitStack() as stack:
-            yield asyncio.run_coroutine_threadsafe(self._moment(stack), self._loop).result()
+            yield wait_on_loop(self._moment(stack), self._loop, self.check)
 
     async def _moment(self, stack: ExitStack) -> Moment:
         opened, state = self._opened, self._state
@@ -57,15 +63,27 @@ class _ServedSource(Source):
             # A cluster-wide transaction is in the backup with its values and its documents, or with neither.
             agreed = stack.enter_context(closing(state.store.dump()))
             await apply_until(agreed.index)
-            urls = state.node_urls(state.url)
-            tags = dict.fromkeys((state.node_tag, *opened.record["Topology"]["Members"]))
-            origin = Origin(socket.gethostname(), tuple(filter(None, map(urls.get, tags))), opened.group_id)
-            record = with_subscriptions(backed_up(opened.record), agreed.scan(TABLE, key_of(self.name, "")))
-            return Moment(
-                stack.enter_context(closing(self.snapshot())), self._clock.now(), record,
-                state.identities.last(self.name), agreed.scan(VALUES, f"{opened.group_id}/"), agreed.index,
-                state.transactions.command_count(self.name), origin, doubt_about(opened, state),
-            )  # fmt: skip
+            if opened.shard.instance is not None:
+                opened.shard.instance.admit()  # a conversion may have given the documents to shards by now
+            return self._moment_at(stack, agreed)
+
+    def _moment_at(self, stack: ExitStack, agreed: Dump) -> Moment:
+        """Return a moment with this state of the cluster, and with a snapshot that `stack` closes."""
+        opened, state = self._opened, self._state
+        record = opened.record
+        urls = state.node_urls(state.url)
+        tags = dict.fromkeys((state.node_tag, *record["Topology"]["Members"]))
+        return Moment(
+            stack.enter_context(closing(self.snapshot())),
+            self._clock.now(),
+            with_subscriptions(backed_up(record), agreed.scan(TABLE, key_of(self.name, ""))),
+            state.identities.last(opened.name),
+            agreed.scan(VALUES, f"{values_id(record)}/"),
+            agreed.index,
+            state.transactions.command_count(opened.name),
+            Origin(socket.gethostname(), tuple(filter(None, map(urls.get, tags))), values_id(record)),
+            doubt_about(opened, state),
+        )
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
         return asyncio.run_coroutine_threadsafe(self._opened.indexes.while_still(index, call), self._loop).result()

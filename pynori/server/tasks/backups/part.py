@@ -12,7 +12,7 @@ from pynori.documents.wire import counts_of
 from pynori.parts.part import Part
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.tasks.backups.definition import destination_kinds
-from pynori.server.tasks.backups.status import Made, agreed_status
+from pynori.server.tasks.backups.status import Made, agreed_status, leading_group
 
 OWNER = "backups"  # of tombstones
 
@@ -27,10 +27,11 @@ class DatabaseBackups(Part):
         self._state = state
 
     def follow(self, record: Record) -> None:
+        group = leading_group(self._state, record["DatabaseName"])
         etags = []
         for task in backup_tasks(record):
             if not task.get("Disabled"):
-                known = agreed_status(self._state, record["DatabaseName"], task["TaskId"]).destinations
+                known = agreed_status(self._state, group, task["TaskId"]).destinations
                 etags += [self._etag_in(known[kind].last) if kind in known else 0 for kind in destination_kinds(task)]
         if etags:
             self._database.tombstones.hold(OWNER, min(etags))

@@ -16,6 +16,7 @@ import msgspec
 
 from pynori import limits
 from pynori.backup.schedule import LONG_AGO, Due
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.server.tasks.backups.definition import Plan
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
@@ -109,6 +110,17 @@ class Status(msgspec.Struct, omit_defaults=True):
                 at = max(at, known.failed_at + timedelta(milliseconds=pause_ms))
             found[kind] = Due(max(at, self.delayed_until or at), is_full or known.full is None)
         return found
+
+
+def leading_group(state: ClusterState, name: str) -> str:
+    """Return the group that runs a database's backup tasks and has their statuses: the first shard, if any."""
+    return state.sharded.record_name(plain_name(name))
+
+
+def status_key(state: ClusterState, name: str, task_id: int) -> TaskKey:
+    """Return the key of a task's status, from the name of a database or of any of its shards."""
+    group = leading_group(state, name)
+    return TaskKey(state.records.shared(group)["DatabaseName"], state.records.group_id(group), task_id)
 
 
 def agreed_status(state: ClusterState, database: str, task_id: int) -> Status:
