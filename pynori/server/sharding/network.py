@@ -18,7 +18,7 @@ from pynori.runtime.net.calls import Items, Peer
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import only_nodes
 
-OPERATION: Final = "shards"
+OPERATION: Final = "sharding"  # "shards" is the channel of the key-value service
 VERSION: Final = 1
 RETRY_S: Final = 0.02  # the longest pause of a request that waits for a shard to move
 AWAY_DIAL_S: Final = 1.0  # for which a node is dialled that the cluster's own channel does not reach
