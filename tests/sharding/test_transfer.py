@@ -232,6 +232,23 @@ def test_a_bulk_insert_goes_on_through_a_conversion_and_a_split(plain):
     assert sorted(document["Number"] for document in exported(plain)[0]) == list(range(150))
 
 
+def test_the_import_of_a_dump_goes_on_through_a_conversion(filled, plain):
+    unsharded, _, file = filled
+    connection = http.client.HTTPConnection(plain.url.removeprefix("http://"), timeout=60)
+    id = plain.ask("GET", "/operations/next-operation-id")["Id"]
+
+    def body():
+        yield file[: len(file) // 2]
+        wait_until(lambda: plain.ask("GET", "/operations/state", id=id))
+        plain.reshard("divide", shards=3)
+        yield file[len(file) // 2 :]
+
+    with closing(connection):
+        connection.request("POST", f"/databases/{plain.name}/smuggler/import?operationId={id}", body())
+        assert json.load(connection.getresponse()).get("LeftOut") == []
+    assert exported(plain) == exported(unsharded)
+
+
 def test_a_waiting_bulk_insert_is_killed_through_a_node_without_shards(cluster):
     with cluster.database(2) as database, closing(OpenInsert(database.through(cluster.nodes[2]))) as insert:
         insert.store(range(20))
