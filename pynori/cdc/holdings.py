@@ -15,6 +15,7 @@ from pynori.documents.database import Database
 from pynori.documents.neighbours import ForeignDocument
 from pynori.documents.script_extensions import answer
 from pynori.errors import with_our_errors
+from pynori.sql.postgresql import Interrupt
 
 Content = tuple[bytes, str]  # the bytes of an attachment, and its content type
 Mark = tuple[str, int]  # a point in the database's history: the id of an instance, and its last etag then
@@ -36,6 +37,7 @@ class Holdings:
 
     def __init__(self, database: Database) -> None:
         self.database = database
+        self.interrupt = Interrupt()  # ends the run that uses them
 
     def get(self, id: str) -> StoredDocument | ForeignDocument | None:
         """Return a document. Raises DocumentConflict."""

@@ -31,7 +31,7 @@ from pynori.errors import (
     with_our_errors,
 )
 from pynori.runtime.clock import Clock
-from pynori.sql.postgresql import Interrupt, Interrupted
+from pynori.sql.postgresql import Interrupted
 from pynori.text.filters import lower
 
 Result = TypeVar("Result")
@@ -95,7 +95,7 @@ class Writer:
         """Create the writer. This must be called on the event loop, to which it hands its commits."""
         self.database, self.clock, self.surroundings, self.failures = holdings.database, clock, surroundings, failures
         self.holdings = holdings
-        self.interrupt = Interrupt()
+        self.interrupt = holdings.interrupt
         self.state = State("")
         self.expected: str | None = None  # the change vector of the state document, until it is first written
         self.fetch: Fetch = lambda table, keys: None

@@ -9,8 +9,10 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
 import pynori
+from pynori.http.sharded.watches import parse_position
 from tests.sharding.databases import Db, Refused
 from tests.sharding.test_subscriptions import Ended, Worker, drain, ids_in, subscribe, things
+from tests.sharding.test_tasks import connect_to, define_etl
 from tests.waiting import wait_until
 
 
@@ -105,6 +107,11 @@ def test_a_watch_resumes_behind_any_change(db):
         db.ask("GET", "/changes/page", position=first[-1].position.rpartition(";")[0])
 
 
+def test_a_position_of_version_1_is_read():
+    position = "s1;0-100,200-1048576@id|7|A:3-other|skips;100-200@"
+    assert parse_position(position) == [(((0, 100), (200, 1 << 20)), "id|7|A:3-other|skips"), (((100, 200),), "")]
+
+
 def test_feeds_go_on_after_a_conversion_a_split_and_a_merge(plain):
     db = plain
     things(db, range(20))
@@ -136,6 +143,12 @@ def test_feeds_fail_over_and_name_a_shard_that_is_down(own_cluster):
     db, single = own_cluster.create(3, factor=2), own_cluster.create(3)
     subscribe(db)
     subscribe(single)
+    subscribe(single, "loading", "from Things as t select { Name: load(t.Owner).Name }")
+    target = own_cluster.create()
+    connect_to(single, target)
+    define_etl(single, "loadToThings({Name: load(this.Owner).Name})")
+    owner, thing = single.id_in(1, "users/"), single.id_in(0)
+    single.store({owner: {"Name": "Ada"}}, "Users")
     with watching(db, "docs") as client, watching(single, "docs") as single_client:
         own_cluster.nodes[1].kill()
         ids = things(db, range(30))
@@ -151,6 +164,11 @@ def test_feeds_fail_over_and_name_a_shard_that_is_down(own_cluster):
         single.ask("GET", "/changes/page")
     with pytest.raises(Ended, match=r"Redirect.*shard 1"):
         Worker(single).accepted()
+    # A script that needs the shard waits for it, and blames no document.
+    single.store({thing: {"Owner": owner}})
+    with pytest.raises(Ended, match=r"Redirect.*shard 1"):
+        Worker(Db(single.url, f"{single.name}$0"), "loading").accepted().batch()
+    wait_until(lambda: "shard 1" in (single.ask("GET", "/tasks")["OngoingTasks"][0]["Shards"][0]["Error"] or ""))
 
     def has_failed_over():
         return "B" not in db.ask("GET", "/subscriptions/state", name="all")["ShardingState"]["NodeTagPerShard"].values()
@@ -158,3 +176,5 @@ def test_feeds_fail_over_and_name_a_shard_that_is_down(own_cluster):
     wait_until(has_failed_over)
     assert sorted(set(ids_in(drain(db)))) == ids
     own_cluster.nodes[1].start()
+    wait_until(lambda: target.load(thing))
+    assert target.load(thing)["Name"] == "Ada"

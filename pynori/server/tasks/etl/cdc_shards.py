@@ -9,8 +9,8 @@ the next one repairs those documents.
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 from collections.abc import Coroutine, Iterator, Sequence
-from contextlib import closing
 from typing import Any, Final, TypeVar
 
 import msgspec
@@ -20,15 +20,17 @@ from pynori import limits
 from pynori.cdc.holdings import ConflictVersion, Content, Holdings, Mark, Page
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
-from pynori.documents.neighbours import ForeignDocument
+from pynori.documents.neighbours import ForeignDocument, as_read
 from pynori.errors import Unavailable, with_our_errors
 from pynori.js.bridge import QUESTION
 from pynori.orchestrator.instance import ShardInstance
 from pynori.orchestrator.shards import Instance, together
+from pynori.sql.postgresql import Interrupted
 
 READ: Final = "cdc read"  # a call that runs one of _READS of an instance's `Holdings`
 REPLICATED: Final = "cdc replicated"  # a call that returns when so many other instances have all that one has
 _READS: Final = ("conflicts", "conflict_count", "conflicted", "attachment", "count", "mark", "page")
+INTERRUPT_LOOK_S: Final = 0.2
 Result = TypeVar("Result")
 
 
@@ -60,8 +62,10 @@ class ShardedHoldings(Holdings):
 
     @with_our_errors
     def get(self, id: str) -> StoredDocument | ForeignDocument | None:
-        with closing(self.database.wide_snapshot()) as snapshot:
-            return snapshot.get(id, conflict_raises=True)
+        if self._instance.holds(id):
+            return super().get(id)
+        (fetched,) = self._wait_for(self._instance.fetch([id]))
+        return as_read(fetched, conflict_raises=True)
 
     def conflicts(self, id: str) -> list[ConflictVersion]:
         _, versions = self._read(self._map.shard_of(id), "conflicts", id)
@@ -123,7 +127,13 @@ class ShardedHoldings(Holdings):
         return [result for _, result in results]
 
     def _wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
-        return asyncio.run_coroutine_threadsafe(work, self._loop).result()
+        """Wait for the event loop, but not beyond the end of the run, which has to let go of its slot."""
+        future = asyncio.run_coroutine_threadsafe(work, self._loop)
+        while not concurrent.futures.wait([future], INTERRUPT_LOOK_S).done:
+            if self.interrupt.is_set:
+                future.cancel()
+                raise Interrupted
+        return future.result()
 
 
 def _members(shards: Sequence[Shard]) -> dict[str, set[str]]:

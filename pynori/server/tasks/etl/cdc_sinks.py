@@ -25,7 +25,7 @@ from pynori.cdc.undo import undo_harmful
 from pynori.cdc.writer import FailedRow, TooManyFailures, Writer
 from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.model.sharding import plain_name
-from pynori.errors import InvalidArgument, PynoriError, ShardUnavailable, Unavailable
+from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.parts.fields import TEXT, typed
@@ -90,7 +90,7 @@ class CdcSink(Pipeline):
         self._slot_key = slot_key(site.database_id, status_id(task))
         self._state_name: str = task.get(STATE_NAME) or task["Name"]
         self._activity = Activity()
-        self._holdings = Holdings(site.database)  # of the last run
+        self._holdings: Holdings | None = None  # of the last run
         self._is_running = False
         self._measuring: asyncio.Future[None] | None = None
         self._measured_ms = -float("inf")
@@ -317,7 +317,7 @@ class CdcSink(Pipeline):
         may_have_changed = etag != self._orphans_etag or database.neighbours is not None
         if may_have_changed and self._host.is_responsible(self):
             prefixes = [orphans_prefix_of(table.collection_name) for table in parse_sink(self.task).enabled_tables]
-            with suppress(Unavailable, ShardUnavailable):  # the last count stays
+            with suppress(PynoriError):  # with a shard down, the last count stays
                 holdings = holdings_of(database)
                 counts = (holdings.count(prefix, _ORPHANS_COUNTED_MAX) for prefix in prefixes)
                 self._orphan_count = await asyncio.to_thread(lambda: sum(counts))
