@@ -83,4 +83,4 @@ def test_a_node_follows_no_redirect_and_opens_no_file(node: Node, tmp_path) -> N
                 node.run(find_instance([f"http://127.0.0.1:{server.server_port}", tmp_path.as_uri()], "own"))
         finally:
             server.shutdown()
-    assert asked == ["/topology?name=own"]
+    assert asked == ["/topology?name=own&shards=true"]

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 from pyarrow import parquet
 
-from tests.sharding.databases import Db, Refused, running_cluster
+from tests.sharding.databases import Db, Refused
 from tests.sharding.test_subscriptions import things
 from tests.waiting import wait_until
 
@@ -89,15 +89,11 @@ def test_etl_sends_nothing_twice_after_a_conversion_and_a_merge(cluster, plain):
             assert len(statistics(plain)["FailedDocuments"]) == 1
 
 
-def test_shards_share_a_sql_table_and_a_parquet_folder(tmp_path):
+def test_shards_share_a_sql_table_and_a_parquet_folder(db, tmp_path):
     folder = tmp_path / "targets"
     folder.mkdir()
-    with (
-        closing(sqlite3.connect(folder / "rows.db")) as sql,
-        running_cluster(tmp_path, 1, f"--Etl.LocalRootPath={folder}") as cluster,
-    ):
+    with closing(sqlite3.connect(folder / "rows.db")) as sql:
         sql.execute("CREATE TABLE Rows (Id TEXT PRIMARY KEY, Owner TEXT)")
-        db = cluster.create(3)
         ids = things(db, range(20))
         strings = (
             {"Type": "Sql", "ConnectionString": f"sqlite:///{folder}/rows.db"},
