@@ -30,6 +30,10 @@ INDEXES = [
         "Maps": ["map('Things', t => ({Text: t.Text, Count: t.Count, Serial: t.Serial, Twice: 2 * t.Count}))"],
         "Fields": {"Text": {"Indexing": "Search"}, "Twice": {"Storage": "Yes"}},
     },
+    {
+        "Name": "Things/Boosted",
+        "Maps": ["map('Things', t => ({Count: t.Serial == 7 ? boost(3, 2) : t.Count, Serial: t.Serial}))"],
+    },
     {"Name": "Things/ByTag", "Maps": ["map('Things', t => t.Tags.map(tag => ({Tag: tag, Serial: t.Serial})))"]},
     {
         "Name": "All/ByName",
@@ -193,6 +197,9 @@ def test_random_queries_give_the_results_of_an_unsharded_database(cluster, fille
         "select { Heat: heat(load(t.Owner) || t) } limit 12",
         "from Things as t order by Serial load t.Owner as o select o limit 40",
         "from Things order by Serial limit 3 include cmpxchg(Owner)",
+        "from Things as t order by Serial load t.Owner as o filter o.Serial > 1004 or id(o) = 'owners/1' limit 20",
+        "from Things as t order by Serial load t.Owner as o filter o.Name = null select t.Owner",
+        "from index 'Things/Boosted' where Count in (3, 4) order by score(), Serial",
         "declare function f(t) { include(t.Owner); return {} } from Things as t order by Serial select f(t) limit 3, 4",
     ],
 )
@@ -312,8 +319,9 @@ def test_the_routes_of_the_explorer(filled):
     assert filled.same("POST", "/queries/page", {"Query": "from Things where New = 1"}) == {"NeedsIndex": True}
     filled.same("POST", "/queries/values", {"Query": f"{text} select Count as Value"})
     filled.same("POST", "/queries/preview", {"Query": f"{text} filter Price > 9 limit 3, 50"})
+    filled.same("POST", "/queries/page", {"Query": "from Owners group by Name"})
     filled.same("POST", "/queries/check", {"Query": text})
-    patch = "from Things update { this.Name = load('owners/1').Name + load('owners/2').Name }"
+    patch = "from Things update { this.Name = load('owners/1').Name + load('owners/2').Name; del('owners/3') }"
     filled.same("POST", "/queries/try", {"Query": patch}, id="things/20")
     exports = [database.ask("GET", "/collections/export", name="Things") for database in filled]
     assert sorted(ids_of(exports[1])) == sorted(ids_of(exports[0]))

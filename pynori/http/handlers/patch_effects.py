@@ -7,6 +7,7 @@ from contextlib import closing
 from typing import Any
 
 import msgspec
+from pynori_core.base import ConflictError, ForeignId
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.attachments import find_attachment
@@ -30,7 +31,7 @@ class DocumentChange(msgspec.Struct, rename="pascal"):
 
 
 def document_changes(database: Database, result: PatchResult) -> list[DocumentChange]:
-    """Return the documents that the patch writes or deletes, beginning with the patched one. Any thread may call this.
+    """Return the documents that the patch writes or deletes, beginning with the patched one. Call this in a thread.
 
     The order of the writes is that of `write_patched`, in which the patched document is stored last.
     """
@@ -47,16 +48,24 @@ def document_changes(database: Database, result: PatchResult) -> list[DocumentCh
     if own.after is None and not own.is_deleted:
         del changes[key(result.id)]
 
-    with closing(database.snapshot()) as snapshot:
+    with closing(database.wide_snapshot()) as snapshot:
         for position, change in enumerate(changes.values()):
             stored = snapshot.get(change.id)
-            change.is_in_conflict = stored is None and bool(database.conflicts(change.id))
+            change.is_in_conflict = stored is None and _is_in_conflict(snapshot, change.id)
             change.exists_before = stored is not None or change.is_in_conflict
             if position >= DESCRIBED_DOCUMENTS_MAX:
                 change.after = None
             elif stored is not None:
                 change.before = msgspec.Raw(stored.json)
     return list(changes.values())
+
+
+def _is_in_conflict(snapshot: DocumentSnapshot, id: str) -> bool:
+    try:
+        snapshot.head(id, conflict_raises=True)
+    except ConflictError:
+        return True
+    return False
 
 
 class _Attachments:
@@ -70,7 +79,14 @@ class _Attachments:
     def exists(self, id: str, name: str) -> bool:
         if (is_stored := self._changes[key(id)].get(key(name))) is not None:
             return is_stored
-        return key(id) not in self._deleted_documents and find_attachment(self._snapshot, id, name) is not None
+        if key(id) in self._deleted_documents:
+            return False
+        try:
+            return find_attachment(self._snapshot, id, name) is not None
+        except ForeignId:  # the metadata of another shard's document lists its attachments
+            stored = self._snapshot.get(id)
+        listed = [] if stored is None else msgspec.json.decode(stored.json)["@metadata"].get("@attachments", [])
+        return any(key(attachment["Name"]) == key(name) for attachment in listed)
 
     def change(self, id: str, name: str, exists: bool) -> None:
         self._changes[key(id)][key(name)] = exists
@@ -83,12 +99,12 @@ class _Attachments:
 def extension_changes(database: Database, result: PatchResult) -> list[dict[str, Any]]:
     """Return what the script does to attachments, counters and time series, in the order of its calls.
 
-    The deletions of documents are among them, unless there is nothing else. Any thread may call this.
+    The deletions of documents are among them, unless there is nothing else. Call this in a thread.
     """
     if all(write.kind in ("put", "del") for write in result.writes):
         return []
     changes = []
-    with closing(database.snapshot()) as snapshot:
+    with closing(database.wide_snapshot()) as snapshot:
         attachments = _Attachments(snapshot)
         for write in result.writes:
             if write.kind == "put":

@@ -64,8 +64,16 @@ def _add_annotations(members: dict[str, Any], annotations: dict[str, Any]) -> No
             _extend_lists(members.setdefault("Highlightings", {}).setdefault(field, {}), fragments)
     if (explanations := annotations.get("Explanations")) is not None:
         _extend_lists(members.setdefault("Explanations", {}), explanations)
-    if (timings := annotations.get("Timings")) is not None:  # those of the slowest shard
-        members["Timings"] = max(timings, members.get("Timings", timings), key=lambda span: span["DurationInMs"])
+    if (timings := annotations.get("Timings")) is not None:
+        members["Timings"] = _longer_spans(members.get("Timings", timings), timings)
+
+
+def _longer_spans(left: dict[str, Any], right: dict[str, Any]) -> dict[str, Any]:
+    """Return timings that have for each span the longer of its two durations."""
+    spans = dict(left["Timings"] or {})
+    for name, span in (right["Timings"] or {}).items():
+        spans[name] = _longer_spans(spans.get(name, span), span)
+    return {"DurationInMs": max(left["DurationInMs"], right["DurationInMs"]), "Timings": spans or None}
 
 
 def _extend_lists(lists: dict[str, list[str]], further: dict[str, list[str]]) -> None:

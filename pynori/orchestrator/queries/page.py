@@ -29,7 +29,7 @@ from pynori.queries.sharded.part import (
     is_paged_late,
     reads_other_shards,
 )
-from pynori.queries.sharded.totals import Shares, add_up, were_missed
+from pynori.queries.sharded.totals import Shares, add_up, needed_names
 from pynori.queries.values import Values
 
 INDEX_CALL: Final = "query index"
@@ -96,6 +96,7 @@ class ShardedQuery:
         """Open the parts, and again for as long as they turn out to need further totals."""
         request_json = encode_request(self.request)
         known: Shares = {}
+        added: set[tuple[int, str]] = set()  # the shares in `known`, by the number of their shard and their name
         for _ in range(ROUNDS_MAX):
             await self.aclose()
             self.cursors = [Cursor(self.shards, shard) for shard in self._needed_shards()]
@@ -109,10 +110,13 @@ class ShardedQuery:
                 calls.append(cursor.open((request_json, known, self._wants_ids, new_index, may_be_quick)))
             if calls:
                 await together(calls)
-            totals = add_up(cursor.opening.shares for cursor in self.cursors)
-            if not were_missed(totals, known):
+            needed = {
+                (cursor.shard.number, name) for cursor in self.cursors for name in needed_names(cursor.opening.shares)
+            }
+            if needed <= added:
                 return
-            known = known | totals
+            added |= needed
+            known = known | add_up(cursor.opening.shares for cursor in self.cursors)
             open_quickly = None  # the fast path knows no totals
 
     def _needed_shards(self) -> Sequence[Shard]:

@@ -1,29 +1,42 @@
 """The `filter` clause: a condition that is evaluated over each matching document, without an index.
 
 pynori/rql/lower.py says what the condition means. It runs as a native program over the stored document.
-Documents that it loads come from the query's own snapshot.
+Documents that it loads come from the query's own snapshot. If another shard holds one, the row's loaded documents are
+given to a second program, as parameters.
 """
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Final
 
+from pynori_core.base import ForeignId
 from pynori_core.encoding import Document
 from pynori_core.plans import DocumentFilter
 
+from pynori.expr import tree
 from pynori.expr.compile import compile
-from pynori.queries.json_text import METADATA
+from pynori.queries.json_text import METADATA, encode
+from pynori.queries.match.loads import load_documents
 from pynori.queries.values import Scalar, Values, check_scalar
-from pynori.rql.ast import Between, Call, Comparison, Expression, In, Parameter, Path, Query, walk
+from pynori.rql.ast import Between, Call, Comparison, Expression, In, Load, Parameter, Path, Query, walk
 from pynori.rql.lower import Lowering
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from pynori_core.documents import DocumentSnapshot
+    from pynori_core.expressions import Program
     from pynori_core.plans import BoundScript
 
     from pynori.queries.match.rows import Row
+
+LOADED: Final = "load "  # before its alias, the name of the parameter that has a loaded document
+
+
+class _LoweringWithGivenLoads(Lowering):
+    def _loaded(self, load: Load) -> tree.Expression:
+        return tree.Member(tree.Variable(tree.PARAMETERS), LOADED + load.alias)
 
 
 class CompiledFilter:
@@ -38,15 +51,25 @@ class CompiledFilter:
         nodes = [*walk(query.filter), *(load.path for load in query.loads)]
         for node in nodes:
             _check_values(node, values)
-
-        def constant(call: Call) -> Scalar:
-            return check_scalar(values.of(call))
-
-        lowering = Lowering(query.source.alias, query.loads, constant, is_grouped=bool(query.group_by))
-        self.program = compile(lowering.condition(query.filter))
+        self.query = query
+        self._values = values
+        self.program = self._compile(Lowering)
         self.reads_metadata = any(isinstance(node, Path) and METADATA in node.text for node in nodes)
         self._parameters = [node for node in nodes if isinstance(node, Parameter)]
         self._comparisons = [node for node in nodes if isinstance(node, Comparison | Between | In)]
+
+    @cached_property
+    def program_with_given_loads(self) -> Program:
+        return self._compile(_LoweringWithGivenLoads)
+
+    def _compile(self, kind: type[Lowering]) -> Program:
+        def constant(call: Call) -> Scalar:
+            return check_scalar(self._values.of(call))
+
+        query = self.query
+        assert query.filter is not None
+        lowering = kind(query.source.alias, query.loads, constant, is_grouped=bool(query.group_by))
+        return compile(lowering.condition(query.filter))
 
     def bind(self, values: Values) -> Condition:
         """Return the condition for the parameters of a request. Raise InvalidQuery if one is missing or unsuitable."""
@@ -62,18 +85,20 @@ class CompiledFilter:
         if has_arrays:
             for comparison in self._comparisons:
                 _check_values(comparison, values)
-        return Condition(self, Document.from_python(parameters))
+        return Condition(self, parameters, values)
 
 
 class Condition:
     """A filter with the parameters of one request. `native` tests matches before they have rows."""
 
-    __slots__ = ("_compiled", "_parameters", "native")
+    __slots__ = ("_compiled", "_named", "_parameters", "_values", "native")
 
-    def __init__(self, compiled: CompiledFilter, parameters: Document) -> None:
+    def __init__(self, compiled: CompiledFilter, parameters: dict[str, Any], values: Values) -> None:
         self._compiled = compiled
-        self._parameters = parameters
-        self.native = DocumentFilter(compiled.program, parameters, compiled.reads_metadata)
+        self._named = parameters
+        self._parameters = Document.from_python(parameters)
+        self._values = values
+        self.native = DocumentFilter(compiled.program, self._parameters, compiled.reads_metadata)
 
     def with_script(self, script: BoundScript, inner: Sequence[Condition]) -> DocumentFilter:
         """Return a filter whose matches also have to pass a script, which gets the outcomes of `inner`."""
@@ -95,7 +120,14 @@ class Condition:
         """Return whether the condition holds for the document or the group of a row."""
         stored = None if row.is_group or self._compiled.reads_metadata else row.stored
         source = Document.from_json(row.json or b"{}") if stored is None else stored.body
-        return self._compiled.program.test(source, id=row.id, parameters=self._parameters, snapshot=row.snapshot)
+        try:
+            return self._compiled.program.test(source, id=row.id, parameters=self._parameters, snapshot=row.snapshot)
+        except ForeignId:
+            if not row.loaded:
+                load_documents([row], self._compiled.query, self._values)
+        loaded = {LOADED + alias: document for alias, document in row.loaded.items()}
+        parameters = Document.from_json(encode(self._named | loaded))
+        return self._compiled.program_with_given_loads.test(source, id=row.id, parameters=parameters)
 
 
 def _check_values(node: Expression, values: Values) -> None:

@@ -128,7 +128,7 @@ class Filter:
         if self._runner is None or not outcomes:
             return outcomes
         rows = passed_rows(outcomes)
-        load_documents(rows, self._query, self._values)
+        load_documents([row for row in rows if not row.loaded], self._query, self._values)
         given = [b"[]"] * len(rows)
         if self._given:
             given = [encode([condition.holds(row) for condition in self._given]) for row in rows]

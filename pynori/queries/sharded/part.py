@@ -32,6 +32,7 @@ from pynori.queries.results.extensions import WantedExtensions
 from pynori.queries.service import PlannedQuery, Stages
 from pynori.queries.sharded.matching import ShardQuery
 from pynori.queries.sharded.totals import Shares, Totals
+from pynori.queries.timings import span
 from pynori.rql.ast import Query, has_series_queries, is_call, walk
 from pynori.text.filters import lower
 
@@ -201,6 +202,8 @@ class Part:
 
     def _load(self, rows: list[Row]) -> None:
         """Read the documents of the `load` clauses, with one call for those of each other shard."""
+        if not rows:
+            return
         snapshot = rows[0].snapshot
         blocking_read = snapshot.elsewhere
         reads = DeferredReads(self._neighbours)
@@ -277,7 +280,8 @@ class PartExecution(Execution):
         Matches that tie keep the order of this shard, which need not be that of their ids. A key is therefore raised
         to the one before it. That makes the merged order the same for every page.
         """
-        rows = list(islice(self._rows, count))
+        with span(self._timings, "Retrieve"):
+            rows = list(islice(self._rows, count))
         self._waiting += rows
         self.has_more = len(rows) == count and self._position + len(self._waiting) < self.match_count
         if not rows:
@@ -324,9 +328,11 @@ class PartExecution(Execution):
     def _outcomes_of(self, rows: list[Row]) -> Iterator[Outcome]:
         if self._running is not None:
             self._running.check()
+        if self.query.loads and (self._filter is not None or not self._wants_ids):
+            self._load([row for row in rows if row.json is not None])
         tested = rows if self._filter is None else self._filter.test(RowCandidates(iter(rows)), len(rows))
         passed = passed_rows(tested)
-        results = iter([row.id.encode() for row in passed] if self._wants_ids else self._projected(passed))
+        results = iter([row.id.encode() for row in passed] if self._wants_ids else self._rendered(passed))
         for row in tested:
             if not isinstance(row, Row):
                 yield REJECTED
@@ -336,11 +342,6 @@ class PartExecution(Execution):
                 yield GAP if row.json else GONE
         if self._filter is not None:
             self._filter.raise_failure()
-
-    def _projected(self, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
-        if self.query.loads and (unloaded := [row for row in rows if row.json is not None and not row.loaded]):
-            self._load(unloaded)
-        return iter(self._rendered(rows))
 
     def members(self) -> Members:
         """Return what the results that were shown add to the response."""

@@ -96,6 +96,10 @@ class ShardWords(FullText):
         if self._totals.sum("has scores", self.ranks) and not self.ranks:
             self._constants.append((NOTHING, 0.0, -1))
 
+    def equal_value(self, field: IndexField, found: Matches) -> Matches:
+        is_boosted = self._totals.sum(f"boosts {field.name}", self._names.boosts_of(field.number) is not None)
+        return self._add_constant(found, field) if is_boosted else found
+
     def weigh(self, match: Callable[[], Matches], factor: float) -> Matches:
         name = self._statistics.next_name()
 

@@ -1,13 +1,14 @@
 """Numbers and lists about the indexes of all shards, such as the number of entries that have a word.
 
 A shard cannot know in advance which totals a query needs, so it runs the query and notes its share of each total that
-it misses. The orchestrator adds the shares up and runs the query again, until no shard misses one. Most queries need
-none, and run once. A total that depends on another one takes a further round.
+it misses. The orchestrator adds the shares up and runs the query again, until no shard has a new share. Most queries
+need none, and run once. A total that depends on another one takes a further round.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from copy import copy
 from typing import Any, Final
 
 Shares = dict[str, Any]  # numbers and lists, by the names of their totals
@@ -42,10 +43,10 @@ def add_up(shares_of_shards: Iterable[Shares]) -> Shares:
             if name in totals:
                 totals[name] += share
             else:
-                totals[name] = share
+                totals[name] = copy(share)
     return totals
 
 
-def were_missed(totals: Shares, known: Mapping[str, Any]) -> bool:
-    """Return whether a round has needed a total that it did not know. One of zero or without items does not count."""
-    return any(total and name not in known and not name.startswith(OPTIONAL) for name, total in totals.items())
+def needed_names(shares: Shares) -> list[str]:
+    """Return the names of the totals that a shard's shares change. They are right only from the next round on."""
+    return [name for name, share in shares.items() if share and not name.startswith(OPTIONAL)]
