@@ -19,7 +19,7 @@ from pynori.expr.compile import compile
 from pynori.queries.json_text import METADATA, encode
 from pynori.queries.match.loads import load_documents
 from pynori.queries.values import Scalar, Values, check_scalar
-from pynori.rql.ast import Between, Call, Comparison, Expression, In, Load, Parameter, Path, Query, walk
+from pynori.rql.ast import Between, Call, Comparison, Expression, In, Load, Parameter, Path, Query, as_path, is_id, walk
 from pynori.rql.lower import Lowering
 
 if TYPE_CHECKING:
@@ -37,6 +37,13 @@ LOADED: Final = "load "  # before its alias, the name of the parameter that has 
 class _LoweringWithGivenLoads(Lowering):
     def _loaded(self, load: Load) -> tree.Expression:
         return tree.Member(tree.Variable(tree.PARAMETERS), LOADED + load.alias)
+
+    def field(self, node: Expression) -> tree.Expression:
+        """A document that is a parameter has its id only in its metadata."""
+        path = as_path(node.arguments[0]) if is_id(node) and node.arguments else None
+        if path is not None and path.parts[0] in self._loads:
+            return tree.Member(tree.Member(self._root(path), METADATA), "@id")
+        return super().field(node)
 
 
 class CompiledFilter:
