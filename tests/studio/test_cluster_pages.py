@@ -251,5 +251,5 @@ def test_sharding_a_database(page: Page, cluster: Scenario, database: str) -> No
     click(page, "Shard 3")
     expect(node_row(page, "A").or_(node_row(page, "B")).first).to_contain_text("member")
 
-    visit(page, cluster.url(3), "databases/documents", database=database)
+    visit(page, cluster.url(1), "databases/documents", database=database)
     expect(row(page, "users/1")).to_contain_text("Ada")
