@@ -70,6 +70,7 @@ nav:
       - cores.md
       - cluster.md
       - sharding.md
+      - sharding-features.md
       - key-value-operations.md
       - studio-administration.md
       - monitoring.md
