@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Coroutine, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
 from typing import Any, Final, TypeVar
@@ -41,6 +42,7 @@ Result = TypeVar("Result")
 FENCE_S_MAX: Final = 10.0
 FETCH_SIZE_BYTES: Final = 8 * limits.MIB  # after so many, the result of a fetch ends and the caller asks for the rest
 FETCH_IDS_MAX: Final = 1_024
+READERS_MAX: Final = 4
 CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the database closes
 
 
@@ -55,6 +57,8 @@ class ShardInstance:
         self._rand = rand
         self._loop = asyncio.get_running_loop()
         self._own = Instance.of(shard, shards.network.node_tag)
+        # The threads of the shared pool may all be waiting for fetches, so these cannot run there.
+        self._readers = ThreadPoolExecutor(READERS_MAX, "pynori-shard-fetch")
         self._locks = Locks()
         self._succession = Succession(database, shards)
         self.intents = Intents(database, self._locks, shards)
@@ -140,6 +144,7 @@ class ShardInstance:
             for task in running:
                 task.cancel()
             await asyncio.gather(*running, return_exceptions=True)
+        self._readers.shutdown(wait=False)
 
     def _uninterrupted(self, work: Coroutine[Any, Any, Result]) -> asyncio.Future[Result]:
         """Do work to its end, even if its caller is cancelled."""
@@ -269,9 +274,10 @@ class ShardInstance:
         with closing(self._database.snapshot()) as snapshot:
             return read_chunk(snapshot, Content(digest, size_bytes), number)
 
-    def serve_fetch(self, ids: list[str], has_json: bool) -> Awaitable[list[Fetched]]:
-        needs_thread = len(ids) > limits.LOOP_ITEMS_MAX or self._database.cold_reads.are_likely
-        return gil.run(needs_thread, partial(self._read, ids, has_json))
+    def serve_fetch(self, ids: list[str], has_json: bool) -> list[Fetched] | Awaitable[list[Fetched]]:
+        if len(ids) > limits.LOOP_ITEMS_MAX or self._database.cold_reads.are_likely:
+            return self._loop.run_in_executor(self._readers, self._read, ids, has_json)
+        return self._read(ids, has_json)
 
     @with_our_errors
     def _read(self, ids: list[str], has_json: bool) -> list[Fetched]:

@@ -53,7 +53,7 @@ class Network(Protocol):
     def node_tag(self) -> str: ...
 
     def map_of(self, database: str) -> ShardMap:
-        """Return the present map of a database. Raises ShardMoved if it is not sharded any more."""
+        """Return the present map of a database. Raises ShardMoved if it is not sharded, or DatabaseDoesNotExist."""
 
     def is_reachable(self, node: str) -> bool: ...
 

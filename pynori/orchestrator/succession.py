@@ -15,7 +15,7 @@ from pynori.cluster.model import database_topology
 from pynori.cluster.model.lineage import entries_of
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
-from pynori.errors import ShardMoved
+from pynori.errors import Unavailable
 from pynori.orchestrator.resharding import NotReady, report_of
 from pynori.orchestrator.shards import Shards
 
@@ -46,7 +46,7 @@ class Succession:
 
     async def _wait_for(self, shard: Shard, node: str) -> None:
         try:
-            with suppress(TimeoutError, ShardMoved):
+            with suppress(TimeoutError, Unavailable):
                 async with asyncio.timeout(WAIT_S_MAX):
                     while not await self._has_last_writes(shard, node):
                         await asyncio.sleep(LOOK_S)

@@ -41,3 +41,23 @@ def test_batches_stay_whole_when_nodes_are_killed_during_a_split(own_cluster):
         transfers.wait_for_more()
     assert db.status()["LastResharding"]["Outcome"] == "Completed"
     wait_until_whole(transfers, db)
+
+
+def test_the_last_copy_of_a_shard_is_given_up_only_by_force(own_cluster):
+    db = own_cluster.create(3)
+    ids = [db.id_in(shard) for shard in range(3)]
+    db.store({id: {} for id in ids})
+    own_cluster.nodes[2].kill()
+    with pytest.raises(Refused, match=rf"{db.name}\$2"):
+        db.server.ask("DELETE", "/admin/cluster/node", nodeTag="C")
+
+    db.server.ask("DELETE", "/admin/cluster/node", nodeTag="C", force="true")
+
+    assert db.load(ids[0]) is not None
+    for request in (lambda: db.load(ids[2]), lambda: db.query("from Things")):
+        with pytest.raises(Refused, match="was lost with its last node"):
+            request()
+    db.server.ask("PUT", "/admin/databases/shard", name=db.name, replaceLost="true")
+    assert db.load(ids[2]) is None
+    assert db.query("from Things")["TotalResults"] == 2
+    own_cluster.nodes[2].start()

@@ -164,7 +164,7 @@ cdef tuple export_command(const Command* command):
 
 
 def import_commands(list commands not None, bint grows=True):
-    """Return a batch of commands that `export_commands` has described. They are checked, so they may come from anywhere.
+    """Return a batch of commands that `export_commands` has described. They are checked, whoever has sent them.
 
     grows: the batch is refused while the disk is full. Raises: InvalidArgument, TooLarge, TypeError, ValueError.
     """

@@ -12,7 +12,7 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from enum import Enum
 from typing import Any, NamedTuple
 
-from pynori.errors import DatabaseClosed, DatabaseLoadFailure, DatabaseNotRelevant, InvalidArgument, ShardMoved
+from pynori.errors import DatabaseClosed, DatabaseLoadFailure, DatabaseNotRelevant, ShardMoved
 from pynori.orchestrator.instance import ShardInstance
 from pynori.runtime.net.calls import Items, Streamed, close_items, decode, encode
 from pynori.server.databases.open_database import OpenDatabase
@@ -75,7 +75,8 @@ class ShardCalls:
         if name in self._node_handlers:
             return self._node_handlers[name](group_name, group_id, input, *arguments)
         if name not in self._handlers:
-            raise InvalidArgument(f"this server has no call '{name[:40]}' for shards")
+            # Most calls are registered when the server begins to listen, which is after its databases have opened.
+            raise DatabaseClosed(f"this server does not take the call '{name[:40]}' yet")
         handler, needs, takes_input = self._handlers[name]
         opened = self.find(group_name, group_id, needs)
         return handler(opened, input, *arguments) if takes_input else handler(opened, *arguments)

@@ -12,7 +12,7 @@ from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import topology
 from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state import ClusterState
-from pynori.errors import InvalidArgument, NodesNotReachable, PynoriError, ShardMoved
+from pynori.errors import DatabaseDoesNotExist, InvalidArgument, NodesNotReachable, PynoriError, ShardMoved
 from pynori.orchestrator.shards import Instance
 from pynori.runtime.net.calls import Items, Peer
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
@@ -47,6 +47,8 @@ class ShardNetwork:
 
     def map_of(self, database: str) -> ShardMap:
         if (shard_map := self._state.sharded.maps.get(database.lower())) is None:
+            if not self._state.records.has(database):
+                raise DatabaseDoesNotExist(database)
             raise ShardMoved(f"database '{database}' is not sharded any more")
         return shard_map
 

@@ -206,7 +206,9 @@ def test_a_round_trip_changes_only_the_changed_column(db: pynori.Database, libra
         frame = things.query().to_pandas().assign(price=lambda frame: frame.price * 2)
     else:
         frame = pl.DataFrame(things.query()).with_columns(pl.col("price") * 2).lazy()
-    assert things.put_many(frame, id="id") == ["things/1", "plain"] and len(things) == 2
+    ids = [thing.id for thing in things.query()]  # shards have their own order for a query that names none
+    assert sorted(ids) == ["plain", "things/1"]
+    assert things.put_many(frame, id="id") == ids and len(things) == 2
     for id, text in zip(("things/1", "plain"), rest, strict=True):
         assert db.get_json(id).startswith(b'{"price":4,%b,"@metadata"' % text) and "@expires" in things[id].metadata
 
