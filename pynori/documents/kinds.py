@@ -59,6 +59,9 @@ class ExtensionCommand:
         batch.extend(self.kind, self.id, self.payload, refuses_first=self.refuses_first, grows=self.grows)
 
 
+BUCKETS_NOTE = ("sharding/buckets", b"own")  # the id and the name of the note with the buckets of a shard, as JSON
+
+
 def note_command(id: str, name: bytes, body: bytes) -> ExtensionCommand:
     """Write a note; without a body, erase it. A full disk does not refuse it, for expiry needs notes to make room."""
     return ExtensionCommand(Kind.NOTE, id, len(name).to_bytes(2, "little") + name + body, grows=False)

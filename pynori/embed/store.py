@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import warnings
 from pathlib import Path
 
+import msgspec
 from pynori_core import base
 from pynori_core.base import Busy, EngineError
-from pynori_core.documents import DocumentStore
+from pynori_core.documents import DocumentSnapshot, DocumentStore
 from pynori_core.storage import is_vacant
 
+from pynori.documents.kinds import BUCKETS_NOTE, Kind
 from pynori.errors import DatabaseDoesNotExist, DatabaseInUse, InvalidArgument, WrongKey, from_engine
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.rand import SystemRand
@@ -34,7 +37,9 @@ def open_store(directory: Path, create: bool, key: Key | None = None) -> Documen
     finish_replacement(directory)
     try:
         if (directory / "data.pynori").exists():
-            return DocumentStore.open(str(directory), NODE_TAG, key=key)
+            store = DocumentStore.open(str(directory), NODE_TAG, key=key)
+            _keep_to_shard(store, directory)
+            return store
         if (directory / "PYNORI").exists():
             raise InvalidArgument(
                 f"'{directory}' is a server's data directory. Open a folder in {directory}/Databases."
@@ -50,3 +55,16 @@ def open_store(directory: Path, create: bool, key: Key | None = None) -> Documen
         raise WrongKey(f"{directory}: {error}") from error
     except EngineError as error:
         raise from_engine(error) from error
+
+
+def _keep_to_shard(store: DocumentStore, directory: Path) -> None:
+    """In the folder of a shard, let the ids of other shards be errors, as its server does."""
+    with DocumentSnapshot(store) as snapshot:
+        note = snapshot.extension(Kind.NOTE, *BUCKETS_NOTE)
+    if note is None:
+        return
+    from pynori.cluster.model import sharding
+
+    store.hold_only(sharding.bitmap(sharding.union([msgspec.json.decode(note.body)])))
+    message = f"'{directory}' is one shard of a sharded database, and has only a part of its documents"
+    warnings.warn(message, stacklevel=1)

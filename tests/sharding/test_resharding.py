@@ -27,7 +27,7 @@ def test_no_request_fails_while_a_database_is_converted_split_and_merged(cluster
         assert numbers(db) == [2, 4]
         wait_until(lambda: not numbers(db, "Retired"))
         folders = {path.name for node in cluster.nodes for path in node.directory.glob(f"*/{db.name}$*")}
-        wait_until(lambda: not any(node.directory.joinpath("databases", db.name).exists() for node in cluster.nodes))
+        wait_until(lambda: not any(node.directory.joinpath("Databases", db.name).exists() for node in cluster.nodes))
         assert {f"{db.name}$2", f"{db.name}$4"} <= folders
 
 

@@ -23,7 +23,7 @@ def create(view: View, fields: Fields, index: int) -> None:
     """Create a sharded database. fields: record, under the plain name; groups, each also with its Number."""
     record = backups.with_server_wide(view, databases.new_record(view, fields))
     numbers = [group["Number"] for group in fields["groups"]]
-    record = {**record, SHARDED_DATABASE: _settings(record, max(numbers) + 1)}
+    record = {**record, SHARDED_DATABASE: _settings(view, record, max(numbers) + 1)}
     _check_room(view, len(numbers), len(numbers))
     for number, group in zip(numbers, fields["groups"], strict=True):
         _add_group(view, record, number, group, State.SERVING, index)
@@ -32,7 +32,10 @@ def create(view: View, fields: Fields, index: int) -> None:
 
 def delete(view: View, fields: Fields, index: int) -> list[str]:
     """Delete all groups of a sharded database, and return their names. fields: as of `databases.delete`."""
-    names = [record["DatabaseName"] for record in view.groups(fields["name"])]
+    groups = view.groups(fields["name"])
+    names = [record["DatabaseName"] for record in groups]
+    if groups and not fields["hard"]:
+        _keep_numbers(view, groups[0])
     for name in names:
         databases.delete(view, {**fields, "name": name, "nodes": None}, index)
     return names
@@ -130,9 +133,8 @@ def cancel(view: View, fields: Fields, index: int) -> None:
         databases.delete(view, {"name": target.name, "nodes": None, "hard": True, "spared": []}, index)
     if [shard.number for shard in shard_map.shards] == [ORIGINAL]:
         record = view.record(shard_map.name)
-        view.put_record(
-            {**sharding.without_sharding(record), NEXT_NUMBER: record[SHARDED_DATABASE]["NextNumber"]}, index
-        )
+        _keep_numbers(view, record)
+        view.put_record(sharding.without_sharding(record), index)
 
 
 def release(view: View, fields: Fields, index: int) -> None:
@@ -148,20 +150,25 @@ def release(view: View, fields: Fields, index: int) -> None:
 
 # ---------------------------------------------------------------- their parts
 
-# In the record of a database whose conversion was cancelled. A node that was down may still have the folders of those
-# targets, so the next conversion takes other names.
-NEXT_NUMBER = "NextShardNumber"
+USED_NUMBERS = "shard_numbers/"  # before the name of a database, in the table `cluster`
 
 
-def _settings(record: Mapping[str, Any], next_number: int) -> dict[str, Any]:
+def _keep_numbers(view: View, record: Record) -> None:
+    """Folders of a database's shards may outlive it. No later resharding under its name may take or delete them."""
+    settings = record[SHARDED_DATABASE]
+    view.put("cluster", USED_NUMBERS + settings["Name"].lower(), settings["NextNumber"])
+
+
+def _settings(view: View, record: Mapping[str, Any], least_number: int) -> dict[str, Any]:
     name = record["DatabaseName"]
+    next_number = max(least_number, view.get("cluster", USED_NUMBERS + name.lower()) or 0)
     return {"Name": name, "Id": group_id(record), "NextNumber": next_number, "Resharding": None, "LastResharding": None}
 
 
 def _convert(view: View, record: Record, index: int) -> None:
     """Make an unsharded database the only shard of a sharded one."""
     own = {"Number": ORIGINAL, "Buckets": [[0, sharding.BUCKET_COUNT]], "State": State.SERVING.value, "Since": index}
-    settings = _settings(record, record.get(NEXT_NUMBER) or 0)
+    settings = _settings(view, record, 0)
     view.put_record({**record, SHARD: own, SHARDED_DATABASE: settings}, index)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
+import msgspec
 from pynori_core.base import xxh3_64_of
 
 from pynori.cluster.model import database_topology, sharding
@@ -14,6 +15,7 @@ from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import ORIGINAL, SHARD, Shard, State
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
+from pynori.documents.kinds import BUCKETS_NOTE, note_command
 from pynori.errors import DatabaseLoadFailure
 from pynori.orchestrator.instance import ShardInstance
 from pynori.orchestrator.shards import Network, Shards
@@ -67,13 +69,14 @@ class DatabaseShard(Part):
         checked = list(marks) if shard.state is State.FILLING else [BUCKETS_MARK]
         if any(stored[name] not in (0, marks[name]) for name in checked):
             raise DatabaseLoadFailure(
-                f"the folder {database.directory} was left by a shard of a deleted database, and does not fit "
-                f"{shard.title}. Move it away, and restart the node."
+                f"the folder {database.directory} holds another shard than {shard.title}. It was left by a deleted "
+                "database, or put in the wrong place. Keep it elsewhere, and try again."
             )
         if stored != marks:
             batch = database.batch()
             for name, mark in marks.items():
                 batch.set_position(name, mark)
+            note_command(*BUCKETS_NOTE, msgspec.json.encode(shard.buckets)).add(batch)
             await database.submit_here(batch)
 
     def follow(self, record: Record) -> None:
