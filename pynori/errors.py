@@ -529,12 +529,14 @@ class OperationFailed(PynoriError):
     code = "operation_failed"
 
 
-class ShardUnavailable(OperationFailed):
+class ShardUnavailable(PynoriError):
     """The request needs a shard that no node serves now, and has written nothing. The message names the shard.
 
     The status is not 503, because every other node would fail too, and clients would give up on all of them.
+    Nor is it an OperationFailed, for which imports and tasks blame the document.
     """
 
+    wire_name = "Pynori.ShardUnavailableException"
     code = "shard_unavailable"
 
 

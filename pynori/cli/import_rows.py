@@ -39,7 +39,7 @@ from pynori.importer.resume import Place, State, digest
 from pynori.importer.run import run_import
 from pynori.importer.source import Source
 from pynori.importer.sql_rows import SQL_OPTIONS, SQLITE_MAGIC, Selection, SqlReader
-from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused, Target
+from pynori.importer.target import DatabaseFacts, Refused, Target, blames_document
 from pynori.security.sealed import is_sealed
 
 __all__ = ["BrokenFile", "ImportRun", "Row", "State", "command", "detect_form", "id_prefix", "read_rows"]
@@ -325,7 +325,7 @@ class RemoteTarget:
         try:
             bulk_insert(self._client, self._database, documents)
         except RequestFailed as error:
-            if error.status not in REFUSING_STATUSES:
+            if not blames_document(error.status, error.wire_name):
                 raise
             raise Refused(str(error)) from error
         if archived := [id for id, body in dict(documents).items() if is_archived(body)]:

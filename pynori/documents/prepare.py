@@ -47,6 +47,7 @@ from pynori.errors import (
     OperationFailed,
     Overloaded,
     PynoriError,
+    ShardUnavailable,
     WrongShard,
     from_engine,
 )
@@ -151,7 +152,7 @@ class Preparer:
         except PynoriError as error:
             if len(group) == 1 and not isinstance(error, ConcurrencyError):
                 group[0].fail(error)
-            elif isinstance(error, Conflict | BadRequest | OperationFailed):  # surely nothing was written
+            elif isinstance(error, Conflict | BadRequest | OperationFailed | ShardUnavailable):  # nothing was written
                 await self._run_each(group, error)
             else:
                 for request in group:

@@ -7,7 +7,14 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from pynori.errors import ShardUnavailable, TimeoutExpired
+
 REFUSING_STATUSES = (400, 409, 413, 500)  # of errors that a single document can cause
+
+
+def blames_document(status: int, wire_name: str) -> bool:
+    """Return whether a single document can be the cause of an error."""
+    return status in REFUSING_STATUSES and wire_name not in (ShardUnavailable.wire_name, TimeoutExpired.wire_name)
 
 
 class Refused(Exception):

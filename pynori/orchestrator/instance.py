@@ -8,7 +8,7 @@ meets a fence waits, and then goes to the shards that have replaced this one.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Coroutine, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
@@ -276,8 +276,12 @@ class ShardInstance:
 
     def serve_fetch(self, ids: list[str], has_json: bool) -> list[Fetched] | Awaitable[list[Fetched]]:
         if len(ids) > limits.LOOP_ITEMS_MAX or self._database.cold_reads.are_likely:
-            return self._loop.run_in_executor(self._readers, self._read, ids, has_json)
+            return self.read_in_thread(self._read, ids, has_json)
         return self._read(ids, has_json)
+
+    def read_in_thread(self, read: Callable[..., Result], *arguments: Any) -> Awaitable[Result]:
+        """Run a read for which a thread of another shard may be waiting."""
+        return self._loop.run_in_executor(self._readers, read, *arguments)
 
     @with_our_errors
     def _read(self, ids: list[str], has_json: bool) -> list[Fetched]:

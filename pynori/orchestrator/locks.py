@@ -11,18 +11,20 @@ from collections.abc import Iterable
 from pynori_core.documents import Batch, batch_keys
 
 from pynori.errors import ShardUnavailable
+from pynori.limits import SHARD_LOCK_WAIT_MS_MAX
 
 
 class Lock:
     """The documents that a batch names: some by their keys, and all with certain prefixes."""
 
-    __slots__ = ("keys", "owner", "prefixes", "released")
+    __slots__ = ("keys", "owner", "prefixes", "released", "taken_at")
 
     def __init__(self, batch: Batch, owner: str = "", more_keys: Iterable[bytes] = ()) -> None:
         """owner: the node that decides about the batch, for messages."""
         self.keys, self.prefixes = batch_keys(batch)
         self.keys.update(more_keys)
         self.owner = owner
+        self.taken_at = 0.0  # by the time of the event loop
         self.released = asyncio.Event()
 
 
@@ -56,10 +58,13 @@ class Locks:
         return None
 
     async def wait_until_free(self, wanted: Lock, deadline: float) -> None:
-        """Return when no held lock is in the way. `deadline` is a time of the event loop. Raises ShardUnavailable."""
+        """Return when no held lock is in the way. `deadline` is a time of the event loop. Raises ShardUnavailable.
+
+        Nobody waits for a lock that is overdue. Patches are written in turn, so each such wait would hold up the others.
+        """
         while (blocker := self.blocker_of(wanted)) is not None:
             try:
-                async with asyncio.timeout_at(deadline):
+                async with asyncio.timeout_at(min(deadline, blocker.taken_at + SHARD_LOCK_WAIT_MS_MAX / 1_000)):
                     await blocker.released.wait()
             except TimeoutError:
                 raise ShardUnavailable(
@@ -69,6 +74,7 @@ class Locks:
 
     def take(self, lock: Lock) -> None:
         """Hold a lock that nothing blocks."""
+        lock.taken_at = asyncio.get_running_loop().time()
         self._by_key.update(dict.fromkeys(lock.keys, lock))
         if lock.prefixes:
             self._with_prefixes.append(lock)

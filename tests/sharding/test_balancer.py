@@ -60,3 +60,12 @@ def test_a_slow_move_can_be_cancelled(cluster):
 def test_a_wrong_setting_is_refused(db):
     with pytest.raises(Refused, match="whole number of megabytes"):
         db.ask("PUT", "/admin/configuration/settings", {"Sharding.MaxShardSizeInMb": "1 GB"})
+
+
+def test_a_node_that_was_emptied_stays_empty(own_cluster):
+    db = own_cluster.create(3)
+    db.server.ask("POST", "/admin/cluster/spread", without="C")
+    wait_until(lambda: not any("C" in shard["Members"] + shard["Rehabs"] for shard in serving(db)))
+    db.reshard("divide", shards=4)
+    wait_until(lambda: len(db.status()["Shards"]) == 4)  # the balancer has had a round since
+    assert sorted(shard["Members"] + shard["Promotables"] for shard in serving(db)) == [["A"], ["A"], ["B"], ["B"]]

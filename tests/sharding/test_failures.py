@@ -15,6 +15,9 @@ def test_a_shard_that_is_down_is_named_and_the_others_serve(own_cluster):
     db = own_cluster.create(3)
     ids = [db.id_in(shard) for shard in range(3)]
     db.store({id: {"Count": 0} for id in ids})
+    increment = {"Type": "Increment", "CounterName": "Likes", "Delta": 1}
+    db.ask("POST", "/counters", {"Documents": [{"DocumentId": ids[2], "Operations": [increment]}]})
+    counter_line = db.send("GET", "/export").body.splitlines(keepends=True)[-1]
     own_cluster.nodes[2].kill()
 
     db.store({id: {"Count": 1} for id in ids[:2]})
@@ -22,6 +25,8 @@ def test_a_shard_that_is_down_is_named_and_the_others_serve(own_cluster):
         db.load(ids[2])
     with pytest.raises(Refused, match=f"shard 2 of database '{db.name}' is unavailable"):
         db.save(*(put(id, {"Count": 2}) for id in ids))
+    with pytest.raises(Refused, match="is unavailable"):  # and its rows are not left out as if they were bad
+        db.ask("POST", "/import/extensions", counter_line)
     assert [bool(shard["Error"]) for shard in db.status()["Shards"]] == [False, False, True]
 
     own_cluster.nodes[2].start()

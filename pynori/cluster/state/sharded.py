@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from pynori.cluster.consensus.store import Changed
@@ -11,6 +11,8 @@ from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.cluster.state.replica import Replica
 from pynori.errors import NamedDatabaseDoesNotExist, OperationFailed
+
+EMPTIED = "EmptiedNodes"  # in `ShardedDatabase`: the raft ids of the nodes that an operator has emptied
 
 
 class ShardedDatabases:
@@ -62,13 +64,20 @@ class ShardedDatabases:
         shard_map = self.get(name)
         return name if shard_map is None else shard_map.record_name
 
-    def place(self, factor: int, named_nodes: Sequence[Sequence[str]], staying: Sequence[Shard]) -> list[list[str]]:
+    def place(
+        self,
+        factor: int,
+        named_nodes: Sequence[Sequence[str]],
+        staying: Sequence[Shard],
+        among: Collection[str] | None = None,
+    ) -> list[list[str]]:
         """Choose the nodes of new groups. Each has an entry in `named_nodes`, which is empty to leave the choice open.
 
         They go to the nodes with the fewest of the `staying` shards, and then to those with the fewest databases.
+        among: the only nodes that may be chosen.
         """
         replica = self._replica
-        loads = dict.fromkeys(topology.nodes(replica.topology), 0)
+        loads = {tag: 0 for tag in topology.nodes(replica.topology) if among is None or tag in among}
         for record in replica.tables["records"].values():
             for tag in loads.keys() & database_topology.instances(record["Topology"]):
                 loads[tag] += 1
@@ -81,6 +90,12 @@ class ShardedDatabases:
             topologies.append(database_topology.new(members, ("", ""), False))
             placed.append(members)
         return placed
+
+    def open_nodes(self, shard_map: ShardMap) -> list[str]:
+        """Return the nodes that may get further instances of a database's shards."""
+        known = self._replica.topology
+        drained, emptied = topology.drained(known), shard_map.settings.get(EMPTIED, ())
+        return [tag for tag, node in topology.nodes(known).items() if tag not in drained and node["id"] not in emptied]
 
     # ------------------------------------------------------------ changing
 

@@ -14,7 +14,7 @@ from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
 from pynori.documents.contents import read_chunk
 from pynori.documents.stream.readers import Departure
-from pynori.errors import InvalidArgument, JavaScriptError, Unavailable, with_our_errors
+from pynori.errors import InvalidArgument, JavaScriptError, ShardUnavailable, Unavailable, with_our_errors
 from pynori.etl.definitions import Definition, Transform
 from pynori.etl.script import TRANSFORMATION, Entry, Failed
 from pynori.etl.source import Change, Extension, Source, is_possible_id
@@ -365,7 +365,7 @@ class DocumentTarget(HalvingTarget):
             raise Unavailable(f"cannot write to {address}: the response is not that of a database") from None
         except (RequestFailed, ServerNotReachable) as error:
             reason = str(error).partition("\n")[0]
-            if isinstance(error, RequestFailed) and error.status == 500 and not _is_fault(error):
+            if isinstance(error, RequestFailed) and _is_doubtful(error):
                 raise Doubtful(reason) from None
             if not isinstance(error, RequestFailed) or not _is_fault(error):
                 raise Unavailable(f"cannot write to {self.address(self.setting.string)}: {reason}") from None
@@ -411,6 +411,11 @@ class DocumentTarget(HalvingTarget):
         database = self.setting.database
         has_same_name = database.neighbours is not None and self._name.lower() == self.setting.database_name.lower()
         return has_same_name and is_own_cluster(self._urls, self.setting)
+
+
+def _is_doubtful(error: RequestFailed) -> bool:
+    """Return whether an error may be that of a document. The outage of a shard fails only some, and is none."""
+    return error.status == 500 and error.wire_name != ShardUnavailable.wire_name and not _is_fault(error)
 
 
 def _is_fault(error: RequestFailed) -> bool:

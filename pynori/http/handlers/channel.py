@@ -28,7 +28,8 @@ def open_channel(request: Request) -> Upgrade | Response:
     except (msgspec.DecodeError, msgspec.ValidationError) as error:
         raise InvalidArgument(f"the field 'Pynori-Hello' must be a JSON object: {error}") from None
     database_name = hello.get("database")
-    if name == OPERATION and hello.get("kind") == EXTERNAL and isinstance(database_name, str):
+    is_external = hello.get("kind") == EXTERNAL and "successor" not in hello  # only a node feeds a new shard
+    if name == OPERATION and is_external and isinstance(database_name, str):
         request.database_name = database_name  # the channel ends when the caller loses this database
         request.require(Permission.DATABASE_ADMIN, "replication into it")
     else:

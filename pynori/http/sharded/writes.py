@@ -10,6 +10,7 @@ import asyncio
 import re
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -24,13 +25,15 @@ from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError
 from pynori.http.batch.command_list import parse
 from pynori.http.batch.commands import PatchMany
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Reply, Response, encode_json, json_response
+from pynori.http.core.response import Answer, Reply, Response, encode_json, json_response, settle
 from pynori.http.handlers import operations
 from pynori.http.sharded.forwarding import run_here, shard_request
 from pynori.http.sharded.orchestrator import Orchestrator, Rule
 from pynori.http.sharded.rules import ANY_SHARD, HERE, Rules, by_id, own
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.orchestrator.parts import random_bucket
 from pynori.orchestrator.shards import Instance
+from pynori.runtime.scheduling import gil
 from pynori.server.base.operations import Operations
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
@@ -73,11 +76,19 @@ def first_id(request: Request) -> str:
 
 def batch(orchestrator: Orchestrator) -> Reply:
     request = orchestrator.request
-    if request.query_text:
-        if BEHAVIOR in request.query:
-            _check_behavior(request)
-        if QUERY_KEY in request.query:
-            return _with_request_id(orchestrator)
+    return _checked_batch(orchestrator) if request.query_text and BEHAVIOR in request.query else _batch(orchestrator)
+
+
+async def _checked_batch(orchestrator: Orchestrator) -> Answer:
+    request = orchestrator.request
+    await gil.run(len(request.body) > LOOP_BODY_SIZE_BYTES_MAX, partial(_check_behavior, request))
+    return await settle(_batch(orchestrator))
+
+
+def _batch(orchestrator: Orchestrator) -> Reply:
+    request = orchestrator.request
+    if request.query_text and QUERY_KEY in request.query:
+        return _with_request_id(orchestrator)
     if request.stream is not None:
         return orchestrator.forward(orchestrator.any_shard())
     return to_first_document(orchestrator)

@@ -17,8 +17,11 @@ from pynori import limits
 from pynori.cluster.model import database_topology as groups
 from pynori.cluster.model import shard_table, topology
 from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import SHARDED_DATABASE
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes, ask_node
+from pynori.cluster.state.sharded import EMPTIED
 from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed, PynoriError
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.removal import for_databases
@@ -95,6 +98,8 @@ async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry
     await state.driver.read_barrier()
     if emptied:
         _node(state, emptied)
+    if not is_dry_run:
+        await _note_emptied(state, emptied)
     unfit = {*state.away(), emptied, *topology.drained(state.topology)}
     targets = [tag for tag in topology.nodes(state.topology) if tag not in unfit]
     planned = plan_spread(_topologies(state), targets, emptied, zones_of(state))
@@ -103,6 +108,19 @@ async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry
     for move in () if is_dry_run else moves:
         await databases.add_instance(move.database, move.target, _mentor(state, move.database), move.source)
     return Plan(moves, blocked)
+
+
+async def _note_emptied(state: ClusterState, tag: str) -> None:
+    """Keep the balancing of shards away from a node. Without a tag, it may use all nodes again."""
+    for shard_map in state.sharded.all():
+        before = shard_map.settings.get(EMPTIED, [])
+        ids = sorted({*before, _node(state, tag)["id"]}) if tag else []
+        if ids != before:
+            await state.records.update(shard_map.record_name, partial(_set_emptied, ids))
+
+
+def _set_emptied(ids: list[int], record: Record) -> None:
+    record[SHARDED_DATABASE][EMPTIED] = ids
 
 
 async def replace_node(

@@ -22,7 +22,7 @@ from pynori.documents.export.versions import is_archived
 from pynori.documents.kinds import Flag
 from pynori.documents.number_search import existing
 from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
-from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused
+from pynori.importer.target import DatabaseFacts, Refused, blames_document
 from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling.loop_thread import OnLoop
 from pynori.server.base.operations import Operation
@@ -137,7 +137,9 @@ class LocalTarget:
             batch = _batch_of(documents)
             self._on_loop(lambda: self._database.submit(batch))
         except PynoriError as error:
-            if error.status not in REFUSING_STATUSES or isinstance(error, OperationCanceled | StorageFailed):
+            if not blames_document(error.status, error.wire_name) or isinstance(
+                error, OperationCanceled | StorageFailed
+            ):
                 raise
             raise Refused(str(error)) from error
 

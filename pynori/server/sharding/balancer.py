@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from datetime import timedelta
 from typing import Final
 
-from pynori.cluster.model import database_topology, sharding, topology
+from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
@@ -88,8 +88,7 @@ class Balancer:
         # The key of an encrypted database goes only where an operator sends it.
         if not balancing.moves_shards or state.records.is_encrypted(shard_map.record_name):
             return False
-        drained = topology.drained(state.topology)
-        targets = [tag for tag in topology.nodes(state.topology) if tag not in drained]
+        targets = state.sharded.open_nodes(shard_map)
         topologies = {shard.name: dict(shard.topology) for shard in shard_map.shards}
         for move in relocation.plan_spread(topologies, targets, zones=relocation.zones_of(state)):
             if move.source and not topologies[move.database]["PriorityOrder"]:

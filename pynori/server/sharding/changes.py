@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any, Final
 
 from pynori import limits
@@ -184,11 +184,15 @@ class ShardChanges:
         shard_map = self._state.sharded.get(name)
         staying = [] if shard_map is None else [shard for shard in shard_map.shards if shard not in sources]
         factor = replication_factor or max(source.topology["ReplicationFactor"] for source in sources)
+        if records.is_encrypted(record):  # its key goes only where an operator has sent it
+            among = {tag for shard in (*sources, *staying) for tag in database_topology.instances(shard.topology)}
+        else:
+            among = set() if shard_map is None else set(self._state.sharded.open_nodes(shard_map))
         index, _ = await self._state.sharded.propose(
             "begin",
             database=name,
             sources=[source.group_id for source in sources],
-            targets=await self._groups(record, factor, wanted, staying),
+            targets=await self._groups(record, factor, wanted, staying, among),
             bytes_per_second=bytes_per_second,
             at=wire_time(self._clock.now()),
             reason=reason,
@@ -216,11 +220,20 @@ class ShardChanges:
             raise OperationFailed("sharding needs version 0.3.0 or later on every node, and all of them must respond")
 
     async def _groups(
-        self, record: Mapping[str, Any], factor: int, wanted: Sequence[Wanted], staying: Sequence[Shard]
+        self,
+        record: Mapping[str, Any],
+        factor: int,
+        wanted: Sequence[Wanted],
+        staying: Sequence[Shard],
+        among: Collection[str] | None = None,
     ) -> list[dict[str, Any]]:
         """Return new groups as the cluster's commands take them. The nodes of an encrypted database get its key."""
-        factor = min(factor, len(topology.nodes(self._state.topology)))
-        placed = self._state.sharded.place(factor, [named for _, named in wanted], staying)
+        tags: Collection[str] = among or list(topology.nodes(self._state.topology))
+        named_nodes = [named for _, named in wanted]
+        if len(tags) < factor and not records.is_encrypted(record):  # the number of copies comes first
+            tags = list(topology.nodes(self._state.topology))
+        tags = {*tags, *(tag for named in named_nodes for tag in named if tag in topology.nodes(self._state.topology))}
+        placed = self._state.sharded.place(min(factor, len(tags)), named_nodes, staying, tags)
         if records.is_encrypted(record):
             database_topology.check_stays(record["Topology"])
             name, keys = sharding.plain_name(record["DatabaseName"]), self._databases.keys

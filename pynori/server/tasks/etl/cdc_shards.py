@@ -43,7 +43,9 @@ def holdings_of(database: Database) -> Holdings:
 async def serve_read(database: Database, name: str, *arguments: Any) -> tuple[str, Any]:
     """Return the id of this instance, and the result of a read."""
     assert name in _READS, "only other nodes make this call"
-    return database.id, await asyncio.to_thread(getattr(Holdings(database), name), *arguments)
+    instance = database.neighbours
+    assert isinstance(instance, ShardInstance)
+    return database.id, await instance.read_in_thread(getattr(Holdings(database), name), *arguments)
 
 
 class ShardedHoldings(Holdings):
