@@ -39,6 +39,7 @@ from pynori.runtime.scheduling import gil
 Result = TypeVar("Result")
 
 # A fence that the cluster has not ended by then ends by itself, so that a shard does not need the majority to serve.
+# That of a shard with one copy does not, because its successors may be serving.
 FENCE_S_MAX: Final = 10.0
 FETCH_SIZE_BYTES: Final = 8 * limits.MIB  # after so many, the result of a fetch ends and the caller asks for the rest
 FETCH_IDS_MAX: Final = 1_024
@@ -67,7 +68,8 @@ class ShardInstance:
         self.cut_count = 0  # of the cuts for which it takes no parts of batches over several shards
         self._buckets = bitmap(shard.buckets) if shard.buckets else None  # of the ids that are read and written here
         self._fence: int | None = None  # the raft index of the last fence
-        self._fence_timer: asyncio.TimerHandle | None = None  # while that holds
+        self._is_fenced = False  # while that holds
+        self._fence_timer: asyncio.TimerHandle | None = None
         self._work: set[asyncio.Task[Any]] = set()
         self._is_sharded = True
         self._is_closed = False
@@ -85,7 +87,9 @@ class ShardInstance:
         elif since != self._fence:
             self._lift_fence()
             self._fence = since
-            self._fence_timer = self._loop.call_later(FENCE_S_MAX, self._lift_fence)
+            self._is_fenced = True
+            if not shard.has_one_copy:
+                self._fence_timer = self._loop.call_later(FENCE_S_MAX, self._lift_fence)
 
     def end_sharding(self) -> None:
         """The conversion of this database was cancelled, so the writes that wait belong here."""
@@ -93,6 +97,7 @@ class ShardInstance:
         self._lift_fence()
 
     def _lift_fence(self) -> None:
+        self._is_fenced = False
         if self._fence_timer is not None:
             self._fence_timer.cancel()
             self._fence_timer = None
@@ -100,8 +105,8 @@ class ShardInstance:
     @property
     def fence(self) -> int | None:
         """The raft index of the fence behind which no document can change any more, if there is one."""
-        is_quiet = self._fence_timer is not None and not self.intents and not self.coordinator.own_part_count
-        return self._fence if is_quiet else None
+        is_quiet = self._is_fenced and not self.intents and not self.coordinator.own_part_count
+        return self._fence if is_quiet and not self._succession.awaited else None
 
     @property
     def has_left(self) -> bool:
@@ -115,10 +120,14 @@ class ShardInstance:
 
     def admit(self) -> None:
         """Raise ShardMoved unless this instance serves its buckets now."""
-        if self._fence_timer is not None:
+        if self._is_fenced:
             raise ShardMoved(f"{self.shard.title} is being replaced by other shards")
         if not self.shard.is_current:
             raise ShardMoved(f"{self.shard.title} is {self.shard.state.lower()}, and serves no requests")
+        if self._succession.awaited:
+            raise ShardMoved(
+                f"{self.shard.title} has moved, and lacks the last writes of node {self._succession.awaited}"
+            )
         if self.is_leaving or not self._succession.is_due:
             raise ShardMoved(f"{self.shard.title} is moving to another node")
 
@@ -164,7 +173,7 @@ class ShardInstance:
     # ---- writes
 
     def lets_pass(self, batch: Batch) -> bool:
-        buckets = self._buckets if self._fence_timer is None and not self.is_leaving else None
+        buckets = self._buckets if not self._is_fenced and not self.is_leaving else None
         if not stays_within(batch, buckets) or has_many_new_ids(batch):
             return False
         return not self._locks or self._locks.blocker_of(Lock(batch)) is None

@@ -72,6 +72,7 @@ class Intents:
         self._database = database
         self._locks = locks
         self._shards = shards
+        self._loop = asyncio.get_running_loop()
         self._intents: dict[bytes, _Intent] = {}  # by the id of the transaction
         self._results = LruCache[bytes, list[bytes]](RESULTS_KEPT)
         self._load()
@@ -179,7 +180,7 @@ class Intents:
 
     async def resolve_old(self) -> None:
         """Ask for the decisions about the intents that are in doubt, and carry them out."""
-        now = asyncio.get_running_loop().time()
+        now = self._loop.time()
         old = [(id, intent) for id, intent in self._intents.items() if now - intent.since > DOUBT_S]
         await asyncio.gather(*(self._resolve(id, intent) for id, intent in old if not intent.turn.locked()))
 
@@ -226,7 +227,7 @@ class Intents:
         raise failure
 
     def problems(self) -> list[Problem]:
-        now = asyncio.get_running_loop().time()
+        now = self._loop.time()
         stuck = [intent for intent in self._intents.values() if now - intent.since > PROBLEM_S and intent.failure]
         if not stuck:
             return []

@@ -76,6 +76,11 @@ class Shard:
         return self.state in (State.SERVING, State.FENCED)
 
     @property
+    def has_one_copy(self) -> bool:
+        """Whether its replication factor is 1. It then has no conflicts: it waits where others fail over."""
+        return bool(self.topology["ReplicationFactor"] == 1)
+
+    @property
     def is_first(self) -> bool:
         """Whether it has the first bucket. That shard does the work that only one may do."""
         return contains(self.buckets, 0)

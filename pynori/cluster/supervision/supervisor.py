@@ -44,6 +44,7 @@ from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as groups
 from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.sharding import SEPARATOR
 from pynori.cluster.supervision.reports import FAILED, FULL, OPEN, Instance, NodeHealth
 from pynori.errors import InvalidArgument
 
@@ -267,6 +268,9 @@ class _Group:
         if any(self.loss(tag) is None for tag in self.topology["Members"]):
             return
         waiting = [tag for tag in self.topology["Rehabs"] if self.is_fresh(tag)]
+        if SEPARATOR in self.name and self.topology["ReplicationFactor"] == 1:
+            # A shard with one copy has no conflicts, and the instance that it has moved from lacks its latest writes.
+            waiting = [tag for tag in waiting if not self.is_retired(tag)]
         if not waiting:
             return
         counts = {tag: self.counts(tag) or {} for tag in waiting}
