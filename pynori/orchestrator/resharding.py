@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import msgspec
 
-from pynori.cluster.model import sharding
 from pynori.cluster.model.lineage import common_vector, entries_of
 from pynori.cluster.model.sharding import Shard, ShardMap, State
 from pynori.errors import PynoriError, WrongShard
@@ -64,7 +63,7 @@ def feed_name(shard: Shard, node: str) -> str:
 
 def targets_of(shard_map: ShardMap, source: Shard) -> list[Shard]:
     """Return the hidden groups that get some of a source's buckets."""
-    return [target for target in shard_map.targets if sharding.intersection(target.buckets, source.buckets)]
+    return shard_map.targets_with(source.buckets)
 
 
 async def report_of(shards: Shards, group: Shard, node: str) -> Report:
@@ -199,7 +198,7 @@ def inherited_vector(shard_map: ShardMap, target: Shard, reports: Mapping[int, S
 
     `reports` has those of each source's instances, the feeder's first.
     """
-    sources = [source for source in shard_map.sources if sharding.intersection(source.buckets, target.buckets)]
+    sources = shard_map.shards_with(target.buckets)
     vectors = [reports[source.number][0].vector for source in sources]
     lineages = [{*source.lineage, *(report.instance_id for report in reports[source.number])} for source in sources]
     inherited = common_vector(vectors, lineages)

@@ -114,7 +114,7 @@ def switch(view: View, fields: Fields, index: int) -> None:
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed since they were fenced")
     _check_same_buckets(sources, [{"Buckets": target.buckets} for target in targets])
 
-    _hand_down(view, sources, targets, fields["instance_ids"], index)
+    _hand_down(view, shard_map, fields["instance_ids"], index)
     for target in targets:
         _set_state(view, target.name, State.SERVING, index)
     for source in sources:
@@ -190,16 +190,15 @@ def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], 
     view.put("creating", name.lower(), {"nodes": nodes})
 
 
-def _hand_down(
-    view: View, sources: Sequence[Shard], targets: Sequence[Shard], instance_ids: Mapping[str, list[str]], index: int
-) -> None:
+def _hand_down(view: View, shard_map: ShardMap, instance_ids: Mapping[str, list[str]], index: int) -> None:
     """Give the targets the lineage of their sources, and the positions of their subscriptions and tasks."""
-    sources = [_extend_lineage(view, source, instance_ids[source.name], index) for source in sources]
+    sources = [_extend_lineage(view, source, instance_ids[source.name], index) for source in shard_map.sources]
+    by_number = {source.number: source for source in sources}
     record = view.record(sources[0].name)
     task_ids = [str(status_id(task)) for task in inheritance.etl_tasks_of(record)]
     sink_ids = [str(status_id(task)) for task in inheritance.etl_tasks_of(record, ["CdcSinks"])]
-    for target in targets:
-        parents = [source for source in sources if sharding.intersection(source.buckets, target.buckets)]
+    for target in shard_map.targets:
+        parents = [by_number[source.number] for source in shard_map.shards_with(target.buckets)]
         _extend_lineage(view, target, [id for parent in parents for id in parent.lineage], index)
         if parents:
             inheritance.inherit_positions(view, parents, target, task_ids, sink_ids)

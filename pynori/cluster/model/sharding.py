@@ -8,7 +8,7 @@ The map is not stored. It follows from the records of the groups that serve.
 
 from __future__ import annotations
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
@@ -93,10 +93,38 @@ class Shard:
         return f"shard {self.number} of database '{plain_name(self.name)}'"
 
 
+class _Ranges:
+    """Finds those of some groups that have any of some buckets. No two of the groups share a bucket."""
+
+    def __init__(self, groups: Iterable[Shard]) -> None:
+        ranges = ((start, end, group) for group in groups for start, end in group.buckets)
+        self._ranges = sorted(ranges, key=lambda range: range[0])
+
+    def groups_with(self, buckets: Buckets) -> list[Shard]:
+        groups: dict[int, Shard] = {}
+        for start, end in buckets:
+            first = bisect_right(self._ranges, start, key=lambda range: range[1])
+            last = bisect_left(self._ranges, end, key=lambda range: range[0])
+            groups.update((group.number, group) for _, _, group in self._ranges[first:last])
+        return [groups[number] for number in sorted(groups)]
+
+
 class ShardMap:
     """The groups of one sharded database, and which of them holds each bucket. Immutable."""
 
-    __slots__ = ("_owners", "_starts", "groups", "id", "is_disabled", "lost", "name", "settings", "shards")
+    __slots__ = (
+        "_filling",
+        "_owners",
+        "_serving",
+        "_starts",
+        "groups",
+        "id",
+        "is_disabled",
+        "lost",
+        "name",
+        "settings",
+        "shards",
+    )
 
     def __init__(self, records: Sequence[Mapping[str, Any]]) -> None:
         self.settings: Mapping[str, Any] = records[0][SHARDED_DATABASE]
@@ -112,6 +140,8 @@ class ShardMap:
         ranges.sort(key=lambda range: range[0])
         self._starts = [start for start, _ in ranges]
         self._owners = [owner for _, owner in ranges]
+        self._serving = _Ranges(self.shards)
+        self._filling = _Ranges(self.targets)
 
     @property
     def resharding(self) -> Mapping[str, Any] | None:
@@ -126,7 +156,7 @@ class ShardMap:
     @property
     def sources(self) -> list[Shard]:
         """The shards that the resharding replaces."""
-        numbers = () if self.resharding is None else self.resharding["Sources"]
+        numbers = () if self.resharding is None else set(self.resharding["Sources"])
         return [shard for shard in self.shards if shard.number in numbers]
 
     @property
@@ -143,6 +173,14 @@ class ShardMap:
     def topology_index(self) -> int:
         """The raft index of the last change of the nodes that serve the database."""
         return max((int(shard.topology["Stamp"]["Index"]) for shard in self.shards), default=0)
+
+    def shards_with(self, buckets: Buckets) -> list[Shard]:
+        """Return the shards that hold any of some buckets."""
+        return self._serving.groups_with(buckets)
+
+    def targets_with(self, buckets: Buckets) -> list[Shard]:
+        """Return the targets of the resharding that get any of some buckets."""
+        return self._filling.groups_with(buckets)
 
     def owner(self, bucket: int) -> Shard:
         """Return the shard that holds a bucket. Raises ShardUnavailable if that shard is lost."""

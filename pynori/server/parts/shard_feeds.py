@@ -46,7 +46,7 @@ def move_rate(record: Record, node: str) -> int:
 
 def successors(shard_map: ShardMap, retired: Shard) -> list[Shard]:
     """Return the shards that hold the buckets of a retired group now."""
-    return [shard for shard in shard_map.shards if sharding.intersection(shard.buckets, retired.buckets)]
+    return shard_map.shards_with(retired.buckets)
 
 
 def _destination(shard: Shard, node: str, urls: Mapping[str, str], bytes_per_second: int) -> Destination:
