@@ -39,7 +39,8 @@ FAULTS = (
     "lost-disk",
     "slips",
 )
-WORKLOADS = ("documents", "subscriptions", "keys")
+DEFAULT_WORKLOADS = ("documents", "subscriptions", "keys")
+WORKLOADS = (*DEFAULT_WORKLOADS, "shards")
 _PID_IN_NAMESPACE = "PYNORI_DRILL_NAMESPACE"  # names the process that has unshared its mounts
 PROBLEMS_SHOWN_MAX = 5
 
@@ -71,6 +72,7 @@ def command(
     pynori drill                                    each fault once, in about two minutes
     pynori drill --hours 1 --nodes 5
     pynori drill --seed 7 --fault kill --fault partition --workload keys
+    pynori drill --workload shards                  a sharded database, which is left out by default
     """
     from pynori.drill.faults import UNSHARE, obstacle
     from pynori.drill.run import Drill
@@ -84,7 +86,7 @@ def command(
         os.execvp(UNSHARE[0], [*UNSHARE, sys.executable, "-m", "pynori", *sys.argv[1:]])
     seed = SystemRand().below(1_000_000) if seed is None else seed
     show(f"seed {seed}, {nodes} nodes", *(f"without {kind}: {why}" for kind, why in obstacles.items() if why))
-    names = [*dict.fromkeys(workloads or WORKLOADS), *(["peaks"] if peaks else [])]
+    names = [*dict.fromkeys(workloads or DEFAULT_WORKLOADS), *(["peaks"] if peaks else [])]
     drill = Drill(seed, 60 * (minutes or 0) + 3_600 * (hours or 0), nodes, kinds, names, memory, show)
     folder = Path(tempfile.mkdtemp(prefix="pynori-drill-", dir=directory)).resolve()
     signal.signal(signal.SIGTERM, signal.default_int_handler)

@@ -9,7 +9,7 @@ The modules, from the lowest layer to the highest:
 - `key_clients`, `namespace_clients` and `watchers` are the clients of the key-value service, and `key_calls` has what
   the last two share. `service_clients` runs them together, here and in the simulation.
 - The workloads are `documents` (writes at random nodes), `stories` (short scenarios with a known outcome), `keys` (the
-  key-value service), `subscriptions`, and `peaks` (bursts of load).
+  key-value service), `subscriptions`, `shards` (transfers during reshardings), and `peaks` (bursts of load).
 - `faults` injects the faults. Those that last until the cluster has coped with them are in `mishaps`.
 - `run` runs one drill.
 """

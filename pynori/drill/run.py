@@ -16,13 +16,14 @@ from pynori.drill.faults import Faults, plan
 from pynori.drill.keys import Keys
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.peaks import Peaks
+from pynori.drill.shards import Shards
 from pynori.drill.subscriptions import Subscriptions
 from pynori.drill.workload import Check, Round, Workload
 from pynori.errors import PynoriError
 from pynori.limits import MIB
 
 WORKLOADS: dict[str, Callable[[Nodes], Workload]] = {
-    "documents": Documents, "subscriptions": Subscriptions, "keys": Keys, "peaks": Peaks,
+    "documents": Documents, "subscriptions": Subscriptions, "keys": Keys, "shards": Shards, "peaks": Peaks,
 }  # fmt: skip
 QUIET_S = 2.0  # at both ends of a round, so that clients also meet a cluster without a fault
 MEMORY_ROUNDS_MIN = 9
