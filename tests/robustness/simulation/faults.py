@@ -84,6 +84,11 @@ class Faults:
         """Cut the ways between two sets of machines, and return what frees them."""
         return self._cut({way for one in ones for other in others for way in ((one, other), (other, one))})
 
+    def isolate(self, node: Node, lasts_s: float) -> None:
+        """Cut a node off from all others, for about so long."""
+        self.counts["isolation"] += 1
+        self._mend_later(self._split({node.name}), (lasts_s,))
+
     def block_replication(self, node: Node) -> None:
         """For some seconds a node sends no documents, while it takes part in the cluster as usual."""
         world = self._world

@@ -203,14 +203,31 @@ GUARDS = {
         "pynori.server.services.file_watch", "if self._hanging() and driver.is_leader:", "if False:"
     ),
 }
-MUTANTS |= GUARDS
+# These are looked for in the runs of a sharded database.
+SHARDING = {
+    "an intent is not stored": one(
+        "pynori.orchestrator.intents", "            await self._database.submit_here(note)\n", "            pass\n"
+    ),
+    "an intent in doubt is dropped": one("pynori.orchestrator.intents", "if is_gone:", "if True:"),
+    "a write does not wait for locks": one(
+        "pynori.orchestrator.instance", "        if self._locks:\n", "        if False:\n"
+    ),
+    "the only copy of a shard lifts its fence": one(
+        "pynori.orchestrator.instance", "if not shard.has_one_copy:", "if True:"
+    ),
+    "the only copy of a shard fails over in a move": one(
+        "pynori.orchestrator.succession", "return self._has_one_copy or self", "return self"
+    ),
+}
+MUTANTS |= GUARDS | SHARDING
 
 
-def hunt(package: str, mutant: Mutant, seeds: int) -> str:
+def hunt(package: str, mutant: Mutant, seeds: int, first_seed: int | None = None) -> str:
     """Plant a bug in this process, and run seeds until one fails. Return the count and the failure as table cells."""
     plant(mutant)
-    world = importlib.import_module(f"{package}.world")
-    first_seed = world.OPERATED_FROM if mutant in GUARDS.values() else FIRST_SEED
+    world = importlib.import_module(f"{package}.{'sharded_world' if mutant in SHARDING.values() else 'world'}")
+    if first_seed is None:
+        first_seed = world.OPERATED_FROM if mutant in GUARDS.values() else FIRST_SEED
     for number in range(seeds):
         failure = world.run(first_seed + number).failure
         if failure:
@@ -225,11 +242,12 @@ def main(package: str, mutants: dict[str, Mutant], description: str | None) -> i
     """
     arguments = argparse.ArgumentParser(description=description)
     arguments.add_argument("--seeds", type=int, default=SEEDS_MAX)
+    arguments.add_argument("--first-seed", type=int, help="with --hunt")
     arguments.add_argument("--hunt", action="store_true", help="in this process, and only the outcome")
     arguments.add_argument("names", nargs="*")
     options = arguments.parse_args()
     if options.hunt:
-        print(hunt(package, mutants[options.names[0]], options.seeds))
+        print(hunt(package, mutants[options.names[0]], options.seeds, options.first_seed))
         return 0
     survivors = 0
     print("| planted bug | seeds | found by |\n| --- | --- | --- |")

@@ -50,6 +50,9 @@ class Plan:
     is_operated: bool = False  # see `operating.py`
     may_force: bool = False
     mishap: str = ""  # see `mishaps.py`
+    shard_count: int = 0  # at the beginning of a run of `sharded_world.py`; 0: it has yet to be converted
+    imbalance: str = ""  # what the balancer finds there: "nodes" (all shards on the same ones) or "size"
+    isolates: bool = False  # the first node that loses a shard to another is cut off for long
 
     @classmethod
     def draw(cls, chance: random.Random) -> Plan:
@@ -111,6 +114,36 @@ class Plan:
             is_operated=True,
             may_force=may_force,
             mishap=mishap,
+        )
+
+    @classmethod
+    def draw_sharded(cls, chance: random.Random) -> Plan:
+        """Draw a run in which clients make transfers between shards, and an operator reshards."""
+        machines = chance.choice((3, 3, 4))
+        factor = chance.choice((1, 1, 2))
+        armed = (chance.choice(("kill", "power", "partition")),)
+        armed += tuple(kind for kind in FAULTS if kind not in ("old copy", "wrong clock") and chance.random() < 0.2)
+        has_faults = chance.random() < 0.8
+        imbalance = chance.choice(("", "", "nodes", "size"))
+        weights = {"patch transfer": 4.0, "put transfer": 3.0, "cluster transfer": 1.0}
+        weights["reshard"] = 0.15 if imbalance else 0.7  # the balancer waits for a database that is at rest
+        return cls(
+            machines=machines,
+            nodes=machines,
+            nodes_min=machines,
+            factor=factor,
+            rule="none" if factor == 1 else "latest",
+            is_dynamic=False,
+            armed=armed if has_faults else (),
+            weights=weights,
+            active_s=chance.choice((6.0, 10.0)),
+            acts_per_s=chance.choice((4.0, 10.0)),
+            faults_per_s=chance.choice((0.1, 0.4)),
+            purge_ms=chance.choice((300_000, 3_000)),
+            log_kept=chance.choice((8_192, 8_192, 60)),
+            shard_count=chance.choice((2, 3, 4)) if imbalance else chance.choice((0, 0, 2, 3)),
+            imbalance=imbalance,
+            isolates=has_faults and chance.random() < 0.3,
         )
 
     def record(self, name: str) -> dict[str, Any]:

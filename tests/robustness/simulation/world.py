@@ -7,6 +7,7 @@ equal event for event, which their `digest` shows.
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 import logging
 import random
@@ -23,6 +24,7 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.server.databases.removal import Removal
 from pynori.server.parts.replication import verify_members
+from pynori.server.server import Server
 from tests.robustness.simulation import judge
 from tests.robustness.simulation.clients import Clients, seen_in
 from tests.robustness.simulation.faults import Faults
@@ -114,7 +116,7 @@ class World:
             self._work()
             self._quieten()
             self._verify()
-            problems = judge.problems(self)
+            problems = self._problems()
             if problems:
                 raise Broken("; ".join(problems[:5]))
         except (Broken, Stuck) as error:
@@ -134,6 +136,9 @@ class World:
         )
         return result
 
+    def _problems(self) -> list[str]:
+        return judge.problems(self)
+
     def _set_up(self) -> None:
         for node in self.nodes:
             node.start()
@@ -147,9 +152,12 @@ class World:
         assert first is not None
         for node in self.nodes[1 : self.plan.nodes]:
             await first.nodes.add(node.url)
-        await first.databases.create(self.plan.record(DB), self.plan.factor)
+        await self._create(first)
         if self.plan.is_operated:
             await self.operator.prepare(self.nodes[0])
+
+    async def _create(self, server: Server) -> None:
+        await server.databases.create(self.plan.record(DB), self.plan.factor)
 
     def _work(self) -> None:
         self.note("", f"work begins: {self.plan}")
@@ -175,13 +183,7 @@ class World:
         The cluster must then recover by itself, accept new writes, and be in order again after them.
         """
         self._until("the mishap is over", lambda: not self.mishaps.is_under_way, QUIET_S)
-        self.note("", "quiet")
-        self.is_quiet = True
-        self.faults.mend_all()
-        for node in self.nodes:
-            node.storage.slow_factor = 1.0
-            node.want_up()
-        self.network.wake()
+        self._end_faults()
         self._again(0.5, float("inf"), self._invite_again)
         if self.plan.is_operated:
             self._again(2.0, float("inf"), self.operator.tidy_up)
@@ -203,6 +205,15 @@ class World:
         if tasks and refused:
             raise Broken(f"in quiet no node can do this: {refused}")
         self._until("all is well again", lambda: not judge.not_well(self), QUIET_S, lambda: judge.not_well(self))
+
+    def _end_faults(self) -> None:
+        self.note("", "quiet")
+        self.is_quiet = True
+        self.faults.mend_all()
+        for node in self.nodes:
+            node.storage.slow_factor = 1.0
+            node.want_up()
+        self.network.wake()
 
     def _verify(self) -> None:
         """The members are equal by now, and the comparison that operators use must say so."""
@@ -268,21 +279,23 @@ class _Lines(logging.Handler):
         self._world = world
 
     def emit(self, record: logging.LogRecord) -> None:
+        if getattr(asyncio._get_running_loop(), "is_dead", False):
+            return  # the tasks of a killed process are being cancelled
         text = f"{record.levelname.lower()} {getattr(record, 'source', '')}: {record.getMessage()}"
         if record.levelno >= logging.ERROR:
-            error = getattr(record, "fields", {}).get("error")
+            error = getattr(record, "fields", {}).get("error") or (record.exc_info and record.exc_info[1])
             self._world.watch.heard(text, error)
         if self._world._is_traced:
             self._world.result.lines.append(f"{self._world.time.now:10.4f}         {text}")
 
 
-def run(seed: int, plan: Plan | None = None, is_traced: bool = False) -> Result:
+def run(seed: int, plan: Plan | None = None, is_traced: bool = False, kind: type[World] = World) -> Result:
     """The history of a seed."""
     directory = Path(tempfile.mkdtemp(prefix="pynori-nodes-", dir="/dev/shm" if Path("/dev/shm").is_dir() else None))
     logger = logging.getLogger("pynori")
     level = logger.level
     with simulated_engine():
-        world = World(seed, directory, plan, is_traced)
+        world = kind(seed, directory, plan, is_traced)
         lines = _Lines(world)
         logger.addHandler(lines)
         logger.setLevel(logging.INFO if is_traced else logging.ERROR)
