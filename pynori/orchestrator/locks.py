@@ -60,7 +60,7 @@ class Locks:
     async def wait_until_free(self, wanted: Lock, deadline: float) -> None:
         """Return when no held lock is in the way. `deadline` is a time of the event loop. Raises ShardUnavailable.
 
-        Nobody waits for a lock that is overdue. Patches are written in turn, so each such wait would hold up the others.
+        Nobody waits for a lock that is overdue, because patches are written in turn, and would hold each other up.
         """
         while (blocker := self.blocker_of(wanted)) is not None:
             try:
