@@ -54,7 +54,7 @@ from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, param
 from pynori.queries.results import tables
 from pynori.queries.results.execution import Execution
 from pynori.queries.running import as_json
-from pynori.queries.service import PlannedQuery, parsed, plan_query
+from pynori.queries.service import PlannedQuery, parsed, plan_query, reads_cluster_state
 from pynori.queries.threads import gather, leave_the_loop, threaded
 from pynori.runtime.clock import wire_time
 from pynori.runtime.durations import timespan_ms
@@ -316,10 +316,13 @@ async def plan_request_now(request: Request, query: QueryRequest) -> PlannedQuer
     opened, server = request.open_database(), request.server
     state = server.state
     find = compare_exchange.finder(state, request.database_name)
+    raft_index = 0
+    if reads_cluster_state(query.text):  # only then, because reading the record copies it
+        raft_index = compare_exchange.versioner(state, opened.record)()
     if opened.database.neighbours is not None and request.flag(MERGED):
         from pynori.server.sharding.merged_queries import plan_merged_query  # slow to import
 
-        return await plan_merged_query(server, opened, query, find, compare_exchange.versioner(state, opened.record)())
+        return await plan_merged_query(server, opened, query, find, raft_index)
     return await plan_query(
         opened.database,
         opened.indexes,
@@ -327,7 +330,7 @@ async def plan_request_now(request: Request, query: QueryRequest) -> PlannedQuer
         server.scripts,
         server.clock,
         find,
-        compare_exchange.versioner(state, opened.record)(),
+        raft_index,
         opened.running_queries,
     )
 
