@@ -30,7 +30,7 @@ from pynori.errors import Corrupt, DatabaseClosed, OperationCanceled, PynoriErro
 from pynori.indexes.backlog import Backlog
 from pynori.indexes.batch import BatchOutcome, run_batch, settled
 from pynori.indexes.index import Index
-from pynori.indexes.progress import IndexingError
+from pynori.indexes.progress import IndexingError, IndexProgress
 from pynori.indexes.settings import WorkSettings
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
@@ -145,6 +145,7 @@ class IndexWorker:
         # The outcome of the last batch while its commit is not yet durable. The index has not been told of it.
         self._sealed: BatchOutcome | None = None
         self._backlog: Backlog | None = None  # as the last batch has left it
+        self._failure: str | None = None  # why the index has stopped for its errors
         index.wake = self.wake
         index.tell_broken = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_broken)
 
@@ -282,7 +283,7 @@ class IndexWorker:
         if self._sealed is not None:
             self._take(self._sealed)
         self._sealed, self._backlog = outcome, outcome.backlog
-        if outcome.sealed is None or outcome.progress.fails_too_often(outcome.more):
+        if outcome.sealed is None or self._fails_too_often(outcome):
             return await self._settle()
         return True
 
@@ -303,12 +304,27 @@ class IndexWorker:
     def _take(self, outcome: BatchOutcome) -> None:
         """Take over the results of a batch."""
         index = self._index
-        if outcome.committed and outcome.progress.fails_too_often(outcome.more):
-            outcome.progress.failure = _too_many(outcome)
-            log.error("indexes", f"index {index.name}: {outcome.progress.failure}", db=self._database.name)
+        if outcome.committed and self._fails_too_often(outcome):
+            self._note_failure(outcome.progress, outcome.errors)
+        if self._failure is not None:
+            outcome.progress.failure = self._failure
         index.batch_failure = None
         index.take(outcome)
         self._moved_on(index)
+
+    def _fails_too_often(self, outcome: BatchOutcome) -> bool:
+        """Return whether the index must stop. In a shard, the documents of all shards decide that: see `give_up`."""
+        return self._database.options.buckets is None and outcome.progress.fails_too_often(outcome.more)
+
+    def give_up(self, counts: IndexProgress) -> None:
+        """Stop the index, because of the attempts and errors of all shards together."""
+        self._note_failure(counts, self._index.errors)
+        self._index.progress.failure = self._failure
+        self._is_broken()
+
+    def _note_failure(self, counts: IndexProgress, errors: list[IndexingError]) -> None:
+        self._failure = _too_many(counts, errors)
+        log.error("indexes", f"index {self._index.name}: {self._failure}", db=self._database.name)
 
     async def _failed(self, error: Exception) -> bool:
         """Record the failure of a batch, and return whether to try again, after a pause."""
@@ -367,10 +383,9 @@ def _within_budget(index: Index, changed_bytes_max: int) -> WorkSettings:
     )
 
 
-def _too_many(outcome: BatchOutcome) -> str:
-    progress = outcome.progress
+def _too_many(progress: IndexProgress, errors: list[IndexingError]) -> str:
     mapped = f"{progress.map_errors} of {progress.map_attempts} documents"
     if progress.reduce_errors:
         mapped += f" and {progress.reduce_errors} of {progress.reduce_attempts} groups"
-    last = outcome.errors[-1].error if outcome.errors else "unknown"
+    last = errors[-1].error if errors else "unknown"
     return f"{mapped} could not be indexed, more than {limits.INDEX_FAILED_PERCENT_MAX} %. The last error: {last}"

@@ -18,7 +18,7 @@ from pynori.http.sharded.rules import ANY_SHARD, DEFINITION, Rules, change_defin
 from pynori.indexes.definition import REPLACEMENT_PREFIX
 from pynori.indexes.trial import SHOWN_MAX
 from pynori.orchestrator.shards import together
-from pynori.server.parts.shard_indexes import HAS_BUILT, UNUSED_MS
+from pynori.server.parts.shard_indexes import ATTEMPTS, HAS_BUILT, UNUSED_MS
 from pynori.server.server import Server
 
 EMPTY_REPLACED: Final = "empty indexes replaced"
@@ -125,6 +125,7 @@ async def _try(orchestrator: Orchestrator) -> Response:
 def register(server: Server) -> None:
     """Add the calls that these routes make on the shards, and those that the shards' indexes make on each other."""
     server.sharding.calls.register(HAS_BUILT, lambda opened, name, digest: opened.indexes.has_built(name, digest))
+    server.sharding.calls.register(ATTEMPTS, lambda opened, name, digest: opened.indexes.attempts_of(name, digest))
     server.sharding.calls.register(UNUSED_MS, lambda opened, name: opened.indexes.unused_ms(name))
     server.sharding.calls.register(EMPTY_REPLACED, lambda opened, names: opened.indexes.until_empty_replaced(names))
     aggregates.register(server)

@@ -16,6 +16,7 @@ from pynori.indexes.definition import REPLACEMENT_PREFIX
 from pynori.indexes.feeders import content_digest
 from pynori.indexes.index import Index
 from pynori.indexes.indexes import Indexes
+from pynori.indexes.progress import IndexProgress
 from pynori.indexes.settings import skipped_settings
 from pynori.indexes.tables import Definition
 from pynori.indexes.worker import IndexThreads
@@ -23,7 +24,7 @@ from pynori.parts.part import Part
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem
-from pynori.server.parts.shard_indexes import ShardIndexes
+from pynori.server.parts.shard_indexes import Attempts, ShardIndexes
 from pynori.server.process import open_files
 
 EMPTY_REPLACED_S_MAX: Final = 1.0  # the other shards may have much to index
@@ -115,6 +116,21 @@ class DatabaseIndexes(Indexes, Part):
     def unused_ms(self, name: str) -> float:
         """Return the time since the last query for an index, or since it was made."""
         return self._clock.monotonic_ms() - self.find(name).queried_ms
+
+    def attempts_of(self, name: str, digest: int) -> Attempts:
+        """Return how an index with a definition has fared in this shard. One that is not there yet is behind."""
+        for index in filter(None, map(self.get, (REPLACEMENT_PREFIX + name, name))):
+            if content_digest(index.definition) == digest:
+                return Attempts.of(index)
+        return Attempts()
+
+    def _follow(self, index: Index) -> None:
+        super()._follow(index)
+        self._other_shards.check_errors(index, self._give_up)
+
+    def _give_up(self, index: Index, counts: IndexProgress) -> None:
+        if (worker := self._workers.get(index)) is not None:
+            worker.give_up(counts)
 
     def _may_take_over(self, index: Index) -> bool:
         return self._other_shards.is_built_everywhere(index)
