@@ -29,11 +29,10 @@ from pynori.queries.sharded.part import (
     is_paged_late,
     reads_other_shards,
 )
-from pynori.queries.sharded.totals import Shares, add_up, needed_names
+from pynori.queries.sharded.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.values import Values
 
 INDEX_CALL: Final = "query index"
-ROUNDS_MAX: Final = 8  # moreLikeThis() with a sorter and hybrid() needs 6, unless writes keep bringing new words
 
 OpenQuickly = Callable[[Shard], Opening | None]  # tries the fast path on this node's instance of a shard
 

@@ -130,6 +130,10 @@ class FullText:
         matches = self._snapshot.prefix(field.number, self._analyzer(field.name).part(text), within=within)
         return self._add_constant(matches, field)
 
+    def in_range(self, field: IndexField, low: Scalar, high: Scalar, within: Matches | None, **ends: bool) -> Matches:
+        """Return the entries with a value between two others. `ends` are `include_low` and `include_high`."""
+        return self._snapshot.range(field.number, low, high, within=within, **ends)
+
     def equal_value(self, field: IndexField, found: Matches) -> Matches:
         """Entries that have a value in a field that is not cut into words; returns them.
 
@@ -425,9 +429,7 @@ class FullText:
             analyzer = self._analyzer(field.name)
             low = None if node.low is None else analyzer.part(node.low)
             high = None if node.high is None else analyzer.part(node.high)
-        matches = self._snapshot.range(
-            field.number, low, high, include_low=node.include_low, include_high=node.include_high, within=within
-        )
+        matches = self.in_range(field, low, high, within, include_low=node.include_low, include_high=node.include_high)
         return self._add_constant(matches)
 
     def tokens(self, field: IndexField, text: str) -> list[str]:

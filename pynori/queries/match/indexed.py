@@ -82,8 +82,11 @@ class IndexedQuery:
 
     @cached_property
     def words(self) -> FullText:
+        return FullText(*self._word_arguments())
+
+    def _word_arguments(self) -> tuple[Any, ...]:
         view, alias = self.view, self.plan.query.source.alias
-        return FullText(view.snapshot, self.names, self.values, view.analyzer, alias, self._patterns, self._like)
+        return view.snapshot, self.names, self.values, view.analyzer, alias, self._patterns, self._like
 
     @cached_property
     def _places(self) -> Callable[[], Places]:

@@ -227,10 +227,8 @@ class Matcher:
         if value is None:
             return NOTHING
         if node.operator in (">", ">="):
-            return self._snapshot.range(
-                field.number, value, None, include_low=node.operator == ">=", within=within
-            )  # fmt: skip
-        return self._snapshot.range(field.number, None, value, include_high=node.operator == "<=", within=within)
+            return self._words.in_range(field, value, None, within, include_low=node.operator == ">=")
+        return self._words.in_range(field, None, value, within, include_high=node.operator == "<=")
 
     def _equal(self, field: IndexField, value: Scalar, within: Matches | None) -> Matches:
         values = written_as(value)
@@ -248,7 +246,7 @@ class Matcher:
         field = self._field(node.value, exact)
         if field is None or bounds is None:
             return NOTHING
-        return self._snapshot.range(field.number, *bounds, within=within)
+        return self._words.in_range(field, *bounds, within)
 
     def _in(self, node: In, within: Matches | None, exact: bool) -> Matches:
         values = self._values.scalars(node.options)

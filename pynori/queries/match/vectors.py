@@ -63,13 +63,19 @@ class Vectors:
             if self._snapshot.terms(found.number, limit=1):
                 raise InvalidQuery(f"the field '{found.name}' has no vectors. Create it with CreateVector in the map.")
             return NOTHING
-        scores: dict[int, float] = {}
-        for vector in self._arguments.questions(question, found.name, field):
-            nearest = field.search(self._snapshot, vector, count, similarity_min, within, exact)
-            for entry, score in self._among_best(nearest, field, vector, count).items():
-                scores[entry] = max(score, scores.get(entry, score))
+        scores = self._scores_in(found.name, field, question, count, similarity_min, within, exact)
         self._words.add_likeness(scores)
         return Matches.of(scores)
+
+    def _scores_in(self, name: str, field: VectorField, *search: Any) -> dict[int, float]:
+        """Return the scores of the nearest entries. `search` is the question and the rest for `field.search`."""
+        question, count, *options = search
+        scores: dict[int, float] = {}
+        for vector in self._arguments.questions(question, name, field):
+            nearest = field.search(self._snapshot, vector, count, *options)
+            for entry, score in self._among_best(nearest, field, vector, count).items():
+                scores[entry] = max(score, scores.get(entry, score))
+        return scores
 
     def _among_best(self, nearest: dict[int, float], field: VectorField, vector: bytes, count: int) -> dict[int, float]:
         """Return those of the nearest entries that count. Only a shard has to leave some out."""

@@ -19,11 +19,11 @@ from pynori.limits import QUERY_SORT_VALUES_MAX
 from pynori.queries.match.digits import Digits
 from pynori.queries.match.entries import NOTHING, Column, Ids
 from pynori.queries.match.found import Found
-from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.match.matcher import Matcher
 from pynori.queries.match.order import HAS_NUMBERS, Orderer, has_high_nulls, is_field, is_sorted_by_index, key_of
 from pynori.queries.match.vectors import searches_vectors
 from pynori.queries.plan.grouping import order_of
+from pynori.queries.sharded.facts import AskingQuery, may_compare_as_text, ranges_in
 from pynori.queries.sharded.scoring import ShardLikeness, ShardVectors, ShardWords, Statistics
 from pynori.queries.sharded.totals import OPTIONAL, Totals
 from pynori.rql.ast import And, Call, Expression, Not, Order, is_call, is_id, walk
@@ -81,22 +81,18 @@ def number_keys(numbers: Iterable[float]) -> list[bytes]:
     return [(bits ^ _ALL_BITS if bits & _SIGN else bits | _SIGN).to_bytes(8) for bits in all_bits]
 
 
-class ShardQuery(IndexedQuery):
+class ShardQuery(AskingQuery):
     """One query over the index of one shard."""
 
     def __init__(self, totals: Totals, *arguments: Any, **options: Any) -> None:
-        super().__init__(*arguments, **options)
-        self._totals = totals
+        super().__init__(totals, *arguments, **options)
         self._orders = order_of(self.plan.query)
         self._statistics = Statistics(self.view.snapshot, totals)
         self._field_keys = FieldKeys(self._orders, self.names, self.view.snapshot, totals)
 
     @cached_property
     def words(self) -> ShardWords:
-        view = self.view
-        alias = self.plan.query.source.alias
-        arguments = (view.snapshot, self.names, self.values, view.analyzer, alias, self._patterns, self._like)
-        return ShardWords(self._statistics, *arguments)
+        return ShardWords(self._statistics, *self._word_arguments())
 
     @cached_property
     def matcher(self) -> ShardMatcher:
@@ -114,6 +110,8 @@ class ShardQuery(IndexedQuery):
     def _found_natively(self, page: Page) -> Found | None:
         """Use a native plan only where it shows that nothing has a score, since it knows no totals."""
         if self._totals.known or not is_sorted_by_index(self._orders):
+            return None
+        if may_compare_as_text(ranges_in(self.plan.query.where), self.view.snapshot, self.names, self.values):
             return None
         found = super()._found_natively(page)
         return found if found is not None and found.total and found.entries is not None else None

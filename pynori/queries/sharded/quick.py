@@ -19,7 +19,6 @@ from pynori.indexes.entries import BOOST
 from pynori.limits import QUERY_LOOP_MS_MAX, QUERY_ROWS_BATCH, QUERY_SHORT_MS, QUERY_SHORT_TEXTS
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex
-from pynori.queries.match.names import IndexNames
 from pynori.queries.match.native import DECLINED, Compiler, require
 from pynori.queries.match.order import is_sorted_by_index
 from pynori.queries.plan.planner import Access, Plan, page_of, plan, selects_by_terms
@@ -27,6 +26,7 @@ from pynori.queries.prepared.cache import BACKOFF_MAX, ENTRY_VALID_MS
 from pynori.queries.results.selection import selected_fields
 from pynori.queries.results.whole import END_MARK
 from pynori.queries.service import etag_seed, is_volatile, parsed
+from pynori.queries.sharded.facts import Range, ShardNames, may_compare_as_text, ranges_in
 from pynori.queries.sharded.matching import FieldKeys, joined_keys
 from pynori.queries.sharded.part import OUTCOMES_SIZE_BYTES, Batch, Opening, Outcome, depth_of, is_eager
 from pynori.queries.sharded.scoring import Statistics
@@ -57,6 +57,8 @@ class _Compiled(NamedTuple):
     selection: Selection | None
     shares: Shares
     may_score: bool  # the index has fields in which even an equality gives a score
+    names: ShardNames
+    ranges: list[Range]
 
 
 class _Text:
@@ -132,6 +134,7 @@ class QuickParts:
             compiled = text.compiled
             if compiled is None or compiled.commit != _commit_of(index, snapshot):
                 compiled = text.compiled = _compile(query_plan, index, open_index, snapshot)
+            require(not (compiled.ranges and may_compare_as_text(compiled.ranges, snapshot, compiled.names, values)))
             count = min(depth_of(page), QUERY_ROWS_BATCH + 1)
             entries = compiled.plan.page(snapshot, dict(request.parameters), 0, count)
             total = entries.total or 0
@@ -178,14 +181,23 @@ def _compile(query_plan: Plan, index: Index, open_index: OpenIndex, snapshot: In
     require(not (open_index.is_reduced or open_index.always_scores) and snapshot.entry_count == snapshot.document_count)
     query = query_plan.query
     view = open_index.view(snapshot)
-    names = IndexNames(snapshot, query, auto=view.auto, declared=view.declared)
     totals = Totals({}, 0)
+    names = ShardNames(totals, query, view)
     fields = Statistics(snapshot, totals).fields.values()
     keys = FieldKeys(query.order_by, names, snapshot, totals)
     selection = None if query.select is None else Selection(selected_fields(query, open_index, not view.auto))
     may_score = not view.auto and any(field.text or field.name.endswith(BOOST) for field in fields)
     native_plan = Compiler(query, names, view).plan(snapshot)
-    return _Compiled(_commit_of(index, snapshot), native_plan, keys, selection, totals.shares, may_score)
+    return _Compiled(
+        _commit_of(index, snapshot),
+        native_plan,
+        keys,
+        selection,
+        totals.shares,
+        may_score,
+        names,
+        ranges_in(query.where),
+    )
 
 
 def _results(database: Database, index: IndexSnapshot, entries: Ordered, selection: Selection | None) -> list[Outcome]:

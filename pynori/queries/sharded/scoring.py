@@ -7,7 +7,9 @@ adds nothing to its totals, which is right.
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final
 
 from pynori_core.base import xxh3_64_of
@@ -20,6 +22,7 @@ from pynori.queries.match.entries import NOTHING, Column, Ids
 from pynori.queries.match.fulltext import FullText, rarity
 from pynori.queries.match.more_like_this import ABSENT_SOURCE, NO_SOURCE, Likeness, LikeOptions, LikeSource, Word
 from pynori.queries.match.vectors import Arguments, Vectors
+from pynori.queries.sharded.facts import ShardRanges
 from pynori.queries.sharded.totals import OPTIONAL, Totals
 
 if TYPE_CHECKING:
@@ -80,13 +83,12 @@ class Statistics:
         return weights, token_count / entry_count if token_count and entry_count else 1.0
 
 
-class ShardWords(FullText):
+class ShardWords(ShardRanges):
     """The conditions about words on one shard."""
 
     def __init__(self, statistics: Statistics, *arguments: Any) -> None:
-        super().__init__(*arguments)
+        super().__init__(statistics.totals, *arguments)
         self._statistics = statistics
-        self._totals = statistics.totals
         self._ranking_count = 0
 
     def finish_matching(self) -> None:
@@ -142,6 +144,21 @@ class ShardVectors(Vectors):
         self._arguments = _ShardArguments(statistics, view, values)
         self._statistics = statistics
 
+    def _scores_in(self, name: str, field: VectorField, *search: Any) -> dict[int, float]:
+        """The first vector of a shard sets the dimensions of its field. Those that most entries have count."""
+        shapes = self._statistics.totals.gather(f"dimensions {name}", [(field.dimensions, field.entries)])
+        if shapes is None:
+            with suppress(InvalidQuery):  # the next round raises it, if this shard counts
+                return super()._scores_in(name, field, *search)
+            return {}
+        entry_counts = Counter({field.dimensions: 0})
+        for dimensions, entry_count in shapes:
+            entry_counts[dimensions] += entry_count
+        usual = max(sorted(entry_counts), key=entry_counts.__getitem__)
+        if field.dimensions == usual:
+            return super()._scores_in(name, field, *search)
+        return {}
+
     def _among_best(self, nearest: dict[int, float], field: VectorField, vector: bytes, count: int) -> dict[int, float]:
         # Entries with the same vector count once, as they do within one index.
         ratings = {
@@ -164,7 +181,8 @@ class _ShardArguments(Arguments):
 
     def _of_documents(self, ids: list[Any], field: VectorField) -> list[bytes]:
         name = f"vectors {self._statistics.next_name()}"
-        return self._statistics.totals.gather(name, super()._of_documents(ids, field)) or []
+        vectors = self._statistics.totals.gather(name, super()._of_documents(ids, field)) or []
+        return [vector for vector in vectors if len(vector) == field.space.vector_size]
 
 
 # ---------------------------------------------------------------- moreLikeThis

@@ -13,6 +13,9 @@ from typing import Any, Final
 
 Shares = dict[str, Any]  # numbers and lists, by the names of their totals
 OPTIONAL: Final = "?"  # begins the name of a total that is used only together with others, and causes no further round
+_ASKED: Final = "asked for "  # begins the name of a total that asks all shards for a fact
+# moreLikeThis() with a sorter and hybrid() needs 6, and a fact 3 more, unless writes keep bringing new words.
+ROUNDS_MAX: Final = 11
 
 
 class Totals:
@@ -34,6 +37,21 @@ class Totals:
         """Return the items of all shards, or None if they are not known yet."""
         self.shares[name] = own
         return self.known.get(name)
+
+    def ask(self, fact: str) -> bool:
+        """Return whether a fact is known to hold in any shard. They tell it in the next round."""
+        self.shares[_ASKED + fact] = 1
+        holds = bool(self.known.get(fact))
+        if holds:  # the other shares of this shard may change now, which takes a further round
+            self.shares[f"heeded {fact}"] = 1
+        return holds
+
+    def asked_facts(self) -> list[str]:
+        """Return the facts that a shard has asked for, and that each must `tell`."""
+        return [name.removeprefix(_ASKED) for name in self.known if name.startswith(_ASKED)]
+
+    def tell(self, fact: str, holds: bool) -> None:
+        self.shares[fact] = int(holds)
 
 
 def add_up(shares_of_shards: Iterable[Shares]) -> Shares:

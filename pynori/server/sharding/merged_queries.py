@@ -38,6 +38,7 @@ from pynori.queries.results import tallies
 from pynori.queries.results.by_terms import Answers, Finished, finished_rows
 from pynori.queries.results.execution import Execution
 from pynori.queries.service import WHOLE_QUERY, PlannedQuery, Stages, reads_cluster_state
+from pynori.queries.sharded.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.threads import leave_the_loop
 from pynori.queries.timings import span, timings_of
 from pynori.queries.values import CompareExchange, Values
@@ -156,10 +157,16 @@ class Merge:
     async def run(self) -> tuple[MergedIndex, Answers | None]:
         """Return the merged index, and the facets or suggestions if that is not a map-reduce index."""
         subjects = await self._in_thread(self._read_subjects) if selects_by_terms(self._plan.query) else None
-        for wants_newest in (False, True):
-            self._question.wants_newest = wants_newest
-            async with _ask_all(self._shards, self._question) as (sources, streams):
+        question = self._question
+        for _ in range(ROUNDS_MAX):
+            async with _ask_all(self._shards, question) as (sources, streams):
                 if (definition := self._common_definition(sources)) is None:
+                    if question.wants_newest:
+                        break
+                    question.wants_newest = True
+                    continue
+                if not question.wants_all_groups and any(source.needs_all_groups for source in sources):
+                    question.wants_all_groups = True
                     continue
                 if definition.is_map_reduce:
                     merged = await self._merge_groups(definition, sources, streams)
@@ -167,10 +174,28 @@ class Merge:
                 if subjects is None:
                     break
                 tallies.check_condition(self._plan.query)
-                rows = _decode(await collect(streams), tallies.Tally)
-                answers = await self._in_thread(partial(tallies.merge, subjects, rows))
+                answers = await self._in_thread(partial(self._merge_tallies, subjects, await collect(streams)))
+                if answers is None:
+                    continue
                 return self._index(definition, sources, IndexStore.create(None), None), answers
         raise ShardMoved(f"the shards have different definitions of the index '{self._plan.index_name}'")
+
+    def _merge_tallies(self, subjects: tallies.Subjects, batches: list[bytes]) -> Answers | None:
+        """Return the facets or suggestions, or None if the shards must count again with further facts. Blocks."""
+        shares: list[Shares] = []
+
+        def read_tallies() -> Iterator[tallies.Tally]:
+            for row in _decode(batches, tallies.Tally | Shares):
+                if isinstance(row, tallies.Tally):
+                    yield row
+                else:
+                    shares.append(row)
+
+        answers = tallies.merge(subjects, read_tallies())
+        known = self._question.known
+        totals = add_up(shares)
+        self._question.known = known | totals
+        return answers if all(map(known.get, needed_names(totals))) else None
 
     def _read_subjects(self) -> tallies.Subjects:
         """Return the facets or suggestions of the query. Their set-up documents go into the question. Blocks."""
@@ -191,7 +216,7 @@ class Merge:
         return None if self._plan.requirements is None else to_build(self._plan.requirements, ())
 
     async def _merge_groups(self, definition: Definition, sources: list[Source], streams: list[Items]) -> _Merged:
-        condition = key_condition(self._plan.query, definition)
+        condition = None if self._question.wants_all_groups else key_condition(self._plan.query, definition)
         nodes = () if condition is None else walk(condition)
         parameters = [self._values.of(node) for node in nodes if isinstance(node, Parameter)]
         key = (self._opened.database.id, content_digest(definition), condition, msgspec.json.encode(parameters))

@@ -22,13 +22,15 @@ from pynori.indexes.tables import definition_json
 from pynori.js.scripts import Scripts
 from pynori.limits import MIB
 from pynori.queries.match.index_source import OpenIndex, open_index
-from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.match.names import IndexNames
 from pynori.queries.plan.key_conditions import key_condition
 from pynori.queries.plan.planner import Access, Plan, plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.results import tallies
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.service import parsed
+from pynori.queries.sharded.facts import AskingQuery, has_strings, ranges_in, time_ranges
+from pynori.queries.sharded.totals import Shares, Totals
 from pynori.queries.threads import QueryThreads
 from pynori.queries.values import Values
 from pynori.runtime.clock import Clock
@@ -58,6 +60,8 @@ class Question(msgspec.Struct):
     now: datetime  # so that `now()` is the same in all shards
     setups: dict[str, Any] = {}  # the documents that facets name, by id
     wants_newest: bool = False  # read the replacement of the index, if one is being built
+    wants_all_groups: bool = False  # apply no condition on the key
+    known: Shares = {}  # the facts of `Totals`
 
 
 class Source(msgspec.Struct, array_like=True):
@@ -70,6 +74,7 @@ class Source(msgspec.Struct, array_like=True):
     version: str  # changes with the entries
     last_etag: int  # of the documents
     is_stale: bool
+    needs_all_groups: bool  # only they show whether a range of times compares strings as text
 
 
 async def plan_of(request: QueryRequest, values: Values) -> Plan:
@@ -94,6 +99,7 @@ async def serve(server: Host, opened: OpenDatabase, question: Question, values: 
         f"{opened.database.id} {index.index.created} {index.txn_id}",
         opened.database.last_etag,
         index.was_stale,
+        definition.is_map_reduce and _has_strings_for_times(index, query_plan, values),
     )
     batches = _batches(_rows(server, opened, query_plan, values, index, question, source))
     return Streamed(source, _from_threads(server, Job(opened.database.id), batches))
@@ -110,6 +116,16 @@ async def _open(opened: OpenDatabase, query_plan: Plan, question: Question) -> O
     return await open_index(indexes, query_plan, question.request.wait_ms)
 
 
+def _has_strings_for_times(index: OpenIndex, query_plan: Plan, values: Values) -> bool:
+    """Return whether the query has a range of timestamps or durations over a field with other strings."""
+    if not (ranges := ranges_in(query_plan.query.where)):
+        return False
+    view = index.view()
+    with view.snapshot:
+        names = IndexNames(view.snapshot, query_plan.query, auto=view.auto, declared=None)
+        return any(has_strings(view.snapshot, field) for field, _ in time_ranges(ranges, names, values))
+
+
 def _rows(
     server: Host,
     opened: OpenDatabase,
@@ -119,7 +135,7 @@ def _rows(
     question: Question,
     source: Source,
 ) -> Iterator[Any]:
-    """Yield the results of an automatic grouping, the parts of a static one, or else tallies. Blocks."""
+    """Yield the results of an automatic grouping, the parts of a static one, or else tallies and shares. Blocks."""
     database, query = opened.database, query_plan.query
     view = index.view()
     with view.snapshot, database.snapshot() as documents:
@@ -128,12 +144,15 @@ def _rows(
         if (job := jobs.current()) is not None:
             job.brake_with(view.snapshot.stop_after)
         scripts = QueryScripts(query, values.parameters, documents, server.scripts, {}, database.value_of, database.id)
-        reading = IndexedQuery(query_plan, view, documents, values, scripts.find, once=False)
+        totals = Totals(question.known, 0)
+        reading = AskingQuery(totals, query_plan, view, documents, values, scripts.find, once=False)
         if source.is_map_reduce:
-            entries = reading.matcher.where(key_condition(query, index.index.definition))
+            condition = None if question.wants_all_groups else key_condition(query, index.index.definition)
+            entries = reading.matcher.where(condition)
             yield from (auto_results if view.auto else static_parts)(view.snapshot, entries)
         else:
             yield from tallies.tally(reading, tallies.subjects_of(query, values, question.setups.get))
+            yield totals.shares
 
 
 def _batches(rows: Iterator[Any]) -> Iterator[tuple[int, bytes]]:
