@@ -53,6 +53,9 @@ async def run_query(orchestrator: Orchestrator) -> Answer:
     if request.has_cached(etag):
         await query.aclose()
         return Response(304, fields=fields)
+    if (body := responses.whole_at_once(query, clock, began_ms)) is not None:
+        await query.aclose()
+        return Response(200, body, fields, JSON)
     return await respond(closing_query(query, responses.whole(query, clock, began_ms)), JSON, fields)
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NoReturn
@@ -52,13 +52,13 @@ async def plan_without_index(server: Server, database: str, request: QueryReques
     return await gil.run(request.is_long, lambda: plan(parsed(request), request, values)), values
 
 
-def open_quickly(server: Server, request: QueryRequest, shard: Shard) -> Opening | None:
-    """Try the fast path on this node's instance of a shard, without a call."""
+def open_quickly(server: Server, request: QueryRequest, shards: Sequence[Shard]) -> list[Opening] | None:
+    """Try the fast path on this node's instances of some shards, without a call."""
     try:
-        opened = server.sharding.calls.find(shard.name, shard.group_id)
+        instances = [server.sharding.calls.find(shard.name, shard.group_id) for shard in shards]
     except Unavailable:
         return None
-    return server.sharding.quick_parts.open(opened.database, opened.indexes, request)
+    return server.sharding.quick_parts.open(instances, request)
 
 
 class QueryParts:
@@ -96,10 +96,8 @@ class QueryParts:
     ) -> Opening | Awaitable[Opening | Streamed]:
         """Open a part. If it stays open, its opening comes with its id and its lease."""
         request = decode_request(request_json)
-        if may_be_quick and (
-            opening := self._server.sharding.quick_parts.open(opened.database, opened.indexes, request)
-        ):
-            return opening
+        if may_be_quick and (openings := self._server.sharding.quick_parts.open([opened], request)):
+            return openings[0]
         return self._open_part(opened, request, known, wants_ids, NewIndex(new_index))
 
     async def _open_part(

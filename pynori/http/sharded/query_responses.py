@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing
 from functools import partial
 from itertools import islice
+from typing import Any
 
 from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded
 from pynori.http.core.request import Request
@@ -109,8 +110,21 @@ async def whole(query: ShardedQuery, clock: Clock, began_ms: float) -> Pieces:
         async for piece in included_documents(query.shards, parts):
             yield piece
         members = await further_members(query.shards, parts)
+    yield _ending(query, members, clock, began_ms)
+
+
+def whole_at_once(query: ShardedQuery, clock: Clock, began_ms: float) -> bytes | None:
+    """Return the pieces of `whole` together, if they need no further call and are short."""
+    results = query.ready_results()
+    if results is None or sum(map(len, results)) >= QUERY_PIECES_SIZE_BYTES:
+        return None
+    return b'{"Results":[%b],"Includes":{%b' % (b",".join(results), _ending(query, {}, clock, began_ms))
+
+
+def _ending(query: ShardedQuery, members: dict[str, Any], clock: Clock, began_ms: float) -> bytes:
+    """Return what follows the last included document."""
     paths = IncludeClause(query.plan.query).paths if query.plan.query.includes else ()
-    yield b"}," + encode_json(query.facts.ending(paths, clock, began_ms) | members | query.facts.more)[1:]
+    return b"}," + encode_json(query.facts.ending(paths, clock, began_ms) | members | query.facts.more)[1:]
 
 
 async def stream_object(query: ShardedQuery, clock: Clock) -> Pieces:

@@ -34,7 +34,7 @@ from pynori.queries.values import Values
 
 INDEX_CALL: Final = "query index"
 
-OpenQuickly = Callable[[Shard], Opening | None]  # tries the fast path on this node's instance of a shard
+OpenQuickly = Callable[[Sequence[Shard]], list[Opening] | None]  # tries the fast path on this node's instances
 
 encode_request = msgspec.json.Encoder().encode
 
@@ -93,22 +93,14 @@ class ShardedQuery:
 
     async def _open_parts(self, new_index: NewIndex, open_quickly: OpenQuickly | None) -> None:
         """Open the parts, and again for as long as they turn out to need further totals."""
-        request_json = encode_request(self.request)
         known: Shares = {}
         added: set[tuple[int, str]] = set()  # the shares in `known`, by the number of their shard and their name
         for _ in range(ROUNDS_MAX):
             await self.aclose()
             self.cursors = [Cursor(self.shards, shard) for shard in self._needed_shards()]
-            calls = []
-            for cursor in self.cursors:
-                is_here = self.shards.preferred_node(cursor.shard) == self.shards.network.node_tag
-                if is_here and open_quickly is not None and (opening := open_quickly(cursor.shard)):
-                    cursor.begin(opening)
-                    continue
-                may_be_quick = open_quickly is not None and not is_here
-                calls.append(cursor.open((request_json, known, self._wants_ids, new_index, may_be_quick)))
-            if calls:
-                await together(calls)
+            if unopened := self._open_here(open_quickly):
+                arguments = (encode_request(self.request), known, self._wants_ids, new_index)
+                await together(cursor.open((*arguments, may_be_quick)) for cursor, may_be_quick in unopened)
             needed = {
                 (cursor.shard.number, name) for cursor in self.cursors for name in needed_names(cursor.opening.shares)
             }
@@ -117,6 +109,25 @@ class ShardedQuery:
             added |= needed
             known = known | add_up(cursor.opening.shares for cursor in self.cursors)
             open_quickly = None  # the fast path knows no totals
+
+    def _open_here(self, open_quickly: OpenQuickly | None) -> list[tuple[Cursor, bool]]:
+        """Try the fast path on this node. Return the cursors that need a call, and whether that may try it too."""
+        if open_quickly is None:
+            return [(cursor, False) for cursor in self.cursors]
+        node_tag = self.shards.network.node_tag
+        here = []
+        unopened = []
+        for cursor in self.cursors:
+            if self.shards.preferred_node(cursor.shard) == node_tag:
+                here.append(cursor)
+            else:
+                unopened.append((cursor, True))
+        openings = open_quickly([cursor.shard for cursor in here]) if here else None
+        if openings is None:
+            return unopened + [(cursor, False) for cursor in here]
+        for cursor, opening in zip(here, openings, strict=True):
+            cursor.begin(opening)
+        return unopened
 
     def _needed_shards(self) -> Sequence[Shard]:
         """Return the shards whose documents the response depends on, and hence its etag."""
@@ -157,10 +168,31 @@ class ShardedQuery:
 
     # ---- the page
 
+    def ready_results(self) -> list[bytes] | None:
+        """Return the results of the page, if the shards have sent one for each match that it can need."""
+        if self._is_paged_late or self.has_members:
+            return None
+        keys: list[bytes] = []
+        outcomes: list[Any] = []
+        for cursor in self.cursors:
+            if cursor.has_more or len(cursor.keys) != len(cursor.outcomes):
+                return None
+            keys += cursor.keys
+            outcomes += cursor.outcomes
+        if not set(map(type, outcomes)) <= {bytes}:
+            return None
+        page = self.plan.page
+        order = sorted(range(len(keys)), key=keys.__getitem__)  # of equal keys, that of the earlier cursor comes first
+        return [outcomes[position] for position in order[page.skip : page.skip + page.take]]
+
     async def results(self) -> AsyncIterator[list[bytes]]:
         """Yield the results of the page in batches, of which none is empty."""
         page = self.plan.page
         if not page.take and (self._wants_ids or not self._is_paged_late):
+            return
+        if (ready := self.ready_results()) is not None:
+            if ready:
+                yield ready
             return
         merge = Merge(self.cursors)
         await self._pass_earlier_pages(merge)

@@ -2,14 +2,18 @@
 
 It gives the same `Opening` as `part.py`, from a native plan that is kept until the index commits, and without a row or
 an `Execution`. It runs on the event loop, and declines whatever is unusual, large or slow.
+
+The shards of one database on the orchestrator's node run together, and read only the documents that can be on the page.
 """
 
 from __future__ import annotations
 
 import math
+from bisect import bisect_right
+from collections.abc import Mapping, Sequence
 from contextlib import closing
-from itertools import accumulate
-from typing import TYPE_CHECKING, Final, NamedTuple
+from itertools import accumulate, chain
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from pynori_core.base import EngineError
 from pynori_core.index import write_documents
@@ -34,6 +38,7 @@ from pynori.queries.sharded.totals import Shares, Totals
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, walk
 from pynori.runtime.cache import LruCache
+from pynori.runtime.scheduling.query_threads import cpu_ms
 
 if TYPE_CHECKING:
     import pynori_core.plans
@@ -46,6 +51,16 @@ if TYPE_CHECKING:
     from pynori.runtime.clock import Clock
 
 PLAIN_CALLS: Final = frozenset(("exact", "exists", "id", "startsWith", "endsWith"))  # conditions that give no scores
+
+
+class OpenShard(Protocol):
+    """An instance of a shard on this node."""
+
+    @property
+    def database(self) -> Database: ...
+
+    @property
+    def indexes(self) -> Indexes: ...
 
 
 class _Compiled(NamedTuple):
@@ -61,17 +76,39 @@ class _Compiled(NamedTuple):
     ranges: list[Range]
 
 
-class _Text:
+class _Part:
     """What is known of one text of a query on one shard."""
 
-    __slots__ = ("backoff", "chosen_until_ms", "compiled", "index_changes", "index_name", "plan", "skips_left")
+    __slots__ = ("chosen_until_ms", "compiled", "index_changes", "index_name")
 
     def __init__(self) -> None:
-        self.plan: Plan | None = None
         self.compiled: _Compiled | None = None
         self.index_name = ""
         self.index_changes = 0
         self.chosen_until_ms = -math.inf
+
+    def find_index(self, query_plan: Plan, indexes: Indexes, now_ms: float) -> Index | None:
+        """Return the index of a query. It is chosen again after a short time, or when the indexes have changed."""
+        if now_ms < self.chosen_until_ms and self.index_changes == indexes.changes:
+            return indexes.get(self.index_name)
+        needed = query_plan.requirements
+        index = indexes.find(query_plan.index_name) if needed is None else indexes.covering(needed)
+        if index is not None:
+            index.note_query()
+            self.index_name = index.name
+            self.index_changes = indexes.changes
+            self.chosen_until_ms = now_ms + ENTRY_VALID_MS
+        return index
+
+
+class _Text:
+    """What is known of one text of a query on some shards of this node."""
+
+    __slots__ = ("backoff", "parts", "plan", "skips_left")
+
+    def __init__(self, shard_count: int) -> None:
+        self.plan: Plan | None = None
+        self.parts = [_Part() for _ in range(shard_count)]
         self.backoff = 0
         self.skips_left = 0
 
@@ -85,80 +122,112 @@ class QuickParts:
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        self._texts = LruCache[tuple[str, str], _Text](QUERY_SHORT_TEXTS)
+        self._texts = LruCache[tuple[str, ...], _Text](QUERY_SHORT_TEXTS)
 
-    def open(self, database: Database, indexes: Indexes, request: QueryRequest) -> Opening | None:
-        """Return all that a page needs of a shard, or None to decline. A text is declined when it first comes."""
+    def open(self, shards: Sequence[OpenShard], request: QueryRequest) -> list[Opening] | None:
+        """Return all that a page needs of some shards, or None to decline. A text is declined when it first comes."""
         if request.metadata_only or request.debug or request.written or request.exact_numbers or request.is_long:
             return None
-        if database.cold_reads.are_likely or database.query_memory.size_bytes_max:
-            return None
-        text = self._texts.get((database.id, request.text))
+        for shard in shards:
+            if shard.database.cold_reads.are_likely or shard.database.query_memory.size_bytes_max:
+                return None
+        key = (request.text, *[shard.database.id for shard in shards])
+        text = self._texts.get(key)
         if text is None:
-            self._texts.put((database.id, request.text), _Text())
+            self._texts.put(key, _Text(len(shards)))
             return None
         if text.skips_left:
             text.skips_left -= 1
             return None
-        began_ms = self._clock.monotonic_ms()
+        began_ms = cpu_ms()  # on a busy machine, the clock would send short queries to the more costly general path
         try:
-            opening = self._open(text, database, indexes, request)
+            openings = self._open(text, shards, request)
         except (*DECLINED, EngineError):
             text.back_off()
             return None
-        if self._clock.monotonic_ms() - began_ms > QUERY_SHORT_MS:
+        if cpu_ms() - began_ms > QUERY_SHORT_MS * len(shards):
             text.back_off()
         else:
             text.backoff = 0
-        return opening
+        return openings
 
-    def _open(self, text: _Text, database: Database, indexes: Indexes, request: QueryRequest) -> Opening | None:
+    def _open(self, text: _Text, shards: Sequence[OpenShard], request: QueryRequest) -> list[Opening] | None:
         values = Values(request.parameters, self._clock.now())
         if text.plan is None:
             text.plan = _plain_plan(request, values)
-        query_plan = text.plan
-        page = page_of(query_plan.query, request, values)
-        if not is_eager(query_plan.query, page, request):
+        page = page_of(text.plan.query, request, values)
+        if not is_eager(text.plan.query, page, request):
             return None
-        index = self._find_index(text, query_plan, indexes)
-        if index is None or index.successor is not None:
-            return None
-        index.check_usable()
+        now_ms = self._clock.monotonic_ms()
+        with closing(_Run(text.plan, request, values, depth_of(page), shards[0].indexes.sorters())) as run:
+            for part, shard in zip(text.parts, shards, strict=True):
+                index = part.find_index(text.plan, shard.indexes, now_ms)
+                if index is None or not run.match(part, shard.database, index):
+                    return None
+            return run.openings()
+
+
+class _Run:
+    """One request on some shards. It holds a snapshot of each one's index until it is closed."""
+
+    __slots__ = ("_depth", "_matched", "_parameters", "_plan", "_request", "_snapshots", "_sorters", "_values")
+
+    def __init__(self, query_plan: Plan, request: QueryRequest, values: Values, depth: int, sorters: Mapping[str, str]):
+        self._plan = query_plan
+        self._request = request
+        self._values = values
+        self._depth = depth
+        self._sorters = sorters
+        self._parameters = encode(request.parameters)
+        self._snapshots: list[IndexSnapshot] = []
+        self._matched: list[tuple[Database, Ordered, Selection | None, Opening]] = []
+
+    def close(self) -> None:
+        for snapshot in self._snapshots:
+            snapshot.close()
+
+    def match(self, part: _Part, database: Database, index: Index) -> bool:
+        """Find the first matches of one shard and their keys. Return False if its index is not ready."""
+        request = self._request
+        if index.successor is not None:
+            return False
         is_stale = index.is_stale()
         if (is_stale and request.wait_ms is not None) or (index.is_auto and not index.was_current):
-            return None
+            return False
         open_index = OpenIndex(index, is_stale)
-        seed = etag_seed(database, open_index, request, indexes.sorters())
-        with index.read() as snapshot:
-            snapshot.stop_after(QUERY_LOOP_MS_MAX)
-            compiled = text.compiled
-            if compiled is None or compiled.commit != _commit_of(index, snapshot):
-                compiled = text.compiled = _compile(query_plan, index, open_index, snapshot)
-            require(not (compiled.ranges and may_compare_as_text(compiled.ranges, snapshot, compiled.names, values)))
-            count = min(depth_of(page), QUERY_ROWS_BATCH + 1)
-            entries = compiled.plan.page(snapshot, dict(request.parameters), 0, count)
-            total = entries.total or 0
-            require(len(entries) <= QUERY_ROWS_BATCH and entries.scores is None and (total or not compiled.may_score))
-            parts = [compiled.keys.part(number, snapshot, entries) for number in range(len(query_plan.query.order_by))]
-            keys = list(accumulate(joined_keys(parts, snapshot, entries), max))  # as in `PartExecution.next_keys`
-            batch = Batch(keys, len(keys) < total, _results(database, snapshot, entries, compiled.selection))
-            parameters = encode(request.parameters)
-            etag = result_etag(seed, snapshot.txn_id, request.text, request.start, request.page_size, parameters)
-        return Opening(total, is_stale, index.name, etag, False, None, compiled.shares, batch)
+        seed = etag_seed(database, open_index, request, self._sorters)
+        snapshot = index.read()
+        self._snapshots.append(snapshot)
+        snapshot.stop_after(QUERY_LOOP_MS_MAX)
+        compiled = part.compiled
+        if compiled is None or compiled.commit != _commit_of(index, snapshot):
+            compiled = part.compiled = _compile(self._plan, index, open_index, snapshot)
+        require(not (compiled.ranges and may_compare_as_text(compiled.ranges, snapshot, compiled.names, self._values)))
+        entries = compiled.plan.page(snapshot, dict(request.parameters), 0, min(self._depth, QUERY_ROWS_BATCH + 1))
+        total = entries.total or 0
+        require(len(entries) <= QUERY_ROWS_BATCH and entries.scores is None and (total or not compiled.may_score))
+        parts = [compiled.keys.part(number, snapshot, entries) for number in range(len(self._plan.query.order_by))]
+        keys = joined_keys(parts, snapshot, entries)
+        if keys != sorted(keys):
+            keys = list(accumulate(keys, max))  # as in `PartExecution.next_keys`
+        etag = result_etag(seed, snapshot.txn_id, request.text, request.start, request.page_size, self._parameters)
+        # Each match gives a result, so the page can never need more of them.
+        opening = Opening(total, is_stale, index.name, etag, False, None, compiled.shares, Batch(keys, False, []))
+        self._matched.append((database, entries, compiled.selection, opening))
+        return True
 
-    def _find_index(self, text: _Text, query_plan: Plan, indexes: Indexes) -> Index | None:
-        """Return the index of a query. It is chosen again after a short time, or when the indexes have changed."""
-        now_ms = self._clock.monotonic_ms()
-        if now_ms < text.chosen_until_ms and text.index_changes == indexes.changes:
-            return indexes.get(text.index_name)
-        needed = query_plan.requirements
-        index = indexes.find(query_plan.index_name) if needed is None else indexes.covering(needed)
-        if index is not None:
-            index.note_query()
-            text.index_name = index.name
-            text.index_changes = indexes.changes
-            text.chosen_until_ms = now_ms + ENTRY_VALID_MS
-        return index
+    def openings(self) -> list[Opening]:
+        """Drop the matches that those of these shards alone push off the page, and read the documents of the rest."""
+        openings = [opening for *_, opening in self._matched]
+        first_keys = sorted(chain.from_iterable([opening.batch.keys for opening in openings]))[: self._depth]
+        for snapshot, (database, entries, selection, opening) in zip(self._snapshots, self._matched, strict=True):
+            keys, _, outcomes = opening.batch
+            if keys:
+                del keys[bisect_right(keys, first_keys[-1]) :]
+            if keys:
+                snapshot.stop_after(QUERY_LOOP_MS_MAX)
+                outcomes += _results(database, snapshot, entries[: len(keys)], selection)
+        return openings
 
 
 def _plain_plan(request: QueryRequest, values: Values) -> Plan:
