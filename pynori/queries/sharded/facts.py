@@ -141,8 +141,9 @@ class ShardRanges(FullText):
         kind = _kind_of_range(low, high)
         if not kind or field.text or not len(found) or _has_times(self._snapshot, field, kind):
             return found
-        are_times = all(_is_time(bound) for bound in (low, high) if bound is not None)
-        return NOTHING if are_times and self._totals.ask(f"{kind} {field.name}") else found
+        if not self._totals.ask(f"{kind} {field.name}"):
+            return found
+        return NOTHING if all(_is_time(bound) for bound in (low, high) if bound is not None) else found
 
 
 class AskingQuery(IndexedQuery):
