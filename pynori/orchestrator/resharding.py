@@ -77,6 +77,8 @@ async def report_of(shards: Shards, group: Shard, node: str) -> Report:
 async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
     """Raise NotReady unless a fence would probably be short."""
     for source in shard_map.sources:
+        if silent := [node for node in source.members if not shards.network.is_reachable(node)]:
+            raise NotReady(f"node {', '.join(silent)} is a member of {source.title}, and does not respond")
         report = await report_of(shards, source, source.members[0])
         _check_fed(shard_map, source, report, NEARLY_CURRENT_ETAGS)
     for target in shard_map.targets:

@@ -62,6 +62,7 @@ def test_the_last_copy_of_a_shard_is_given_up_only_by_force(own_cluster):
     for request in (lambda: db.load(ids[2]), lambda: db.query("from Things")):
         with pytest.raises(Refused, match="was lost with its last node"):
             request()
+    assert "shard-lost" in [problem["key"] for problem in db.server.ask("GET", "/health")["details"]]
     db.server.ask("PUT", "/admin/databases/shard", name=db.name, replaceLost="true")
     assert db.load(ids[2]) is None
     assert db.query("from Things")["TotalResults"] == 2

@@ -1,26 +1,50 @@
 """The folders of shards, when they outlive their database or are opened by a program."""
 
+import shutil
+
 import pytest
 
 import pynori
 from pynori.errors import WrongShard
-from tests.sharding.databases import Db
+from tests.sharding.databases import Refused
 
 
-def test_kept_folders_outlive_a_later_database_of_their_name(cluster):
+def delete(db, hard):
+    db.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [db.name], "HardDelete": hard})
+
+
+def folder_of(cluster, db, shard):
+    return cluster.nodes[shard].directory / "Databases" / f"{db.name}${shard}"
+
+
+def test_a_new_database_gets_all_kept_shards(cluster):
+    db = cluster.create(3)
+    db.store({f"things/{number}": {} for number in range(30)})
+    db.reshard("split", shard=1)
+    delete(db, hard=False)
+
+    db.server.ask("PUT", "/admin/databases", {"Sharding": {"Shards": {"0": {}, "1": {}}}}, name=db.name)
+
+    assert [shard["Number"] for shard in db.status()["Shards"]] == [0, 2, 3, 4]
+    assert db.query("from Things")["TotalResults"] == 30
+    delete(db, hard=True)
+    db.server.ask("PUT", "/admin/databases", {}, name=db.name)
+    db.reshard("divide", shards=2)
+    assert [shard["Number"] for shard in db.status()["Shards"] if shard["State"] == "Serving"] == [5, 6]
+
+
+def test_a_part_of_the_kept_folders_is_not_taken_for_the_whole(cluster):
     db = cluster.create(3)
     own, foreign = db.id_in(0), db.id_in(1)
     db.store({own: {"Kept": True}, foreign: {}})
-    db.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [db.name], "HardDelete": False})
+    delete(db, hard=False)
+    shutil.rmtree(folder_of(cluster, db, 1))
 
-    later = Db(db.url, db.name)
-    later.server.ask("PUT", "/admin/databases", {"Topology": {"Members": ["A"]}}, name=db.name)
-    later.reshard("divide", shards=3)
-    assert [shard["Number"] for shard in later.status()["Shards"] if shard["State"] == "Serving"] == [3, 4, 5]
-    later.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [db.name], "HardDelete": True})
+    with pytest.raises(Refused, match=rf"but not {db.name}\$1"):
+        db.server.ask("PUT", "/admin/databases", {}, name=db.name)
 
     with pytest.warns(UserWarning, match="only a part of its documents"):
-        folder = pynori.open(cluster.nodes[0].directory / "Databases" / f"{db.name}$0")
+        folder = pynori.open(folder_of(cluster, db, 0))
     with folder:
         assert folder.get(own)["Kept"]
         with pytest.raises(WrongShard):

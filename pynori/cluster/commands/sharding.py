@@ -15,7 +15,7 @@ from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.records import Record, group_id, instances
-from pynori.cluster.model.sharding import ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
+from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
 from pynori.errors import InvalidArgument, LimitExceeded, OperationFailed, RaftConcurrency
 
 
@@ -24,6 +24,8 @@ def create(view: View, fields: Fields, index: int) -> None:
     record = backups.with_server_wide(view, databases.new_record(view, fields))
     numbers = [group["Number"] for group in fields["groups"]]
     record = {**record, SHARDED_DATABASE: _settings(view, record, max(numbers) + 1)}
+    if view.get("cluster", KEPT_SHARDS + record["DatabaseName"].lower()):
+        _note_kept(view, record[SHARDED_DATABASE])
     _check_room(view, len(numbers), len(numbers))
     for number, group in zip(numbers, fields["groups"], strict=True):
         _add_group(view, record, number, group, State.SERVING, index)
@@ -35,7 +37,8 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
     groups = view.groups(fields["name"])
     names = [record["DatabaseName"] for record in groups]
     if groups and not fields["hard"]:
-        _keep_numbers(view, groups[0])
+        shard_map = ShardMap(groups)
+        _note_kept(view, shard_map.settings, shard_map.shards)
     for name in names:
         databases.delete(view, {**fields, "name": name, "nodes": None}, index)
     return names
@@ -133,7 +136,7 @@ def cancel(view: View, fields: Fields, index: int) -> None:
         databases.delete(view, {"name": target.name, "nodes": None, "hard": True, "spared": []}, index)
     if [shard.number for shard in shard_map.shards] == [ORIGINAL]:
         record = view.record(shard_map.name)
-        _keep_numbers(view, record)
+        _note_kept(view, record[SHARDED_DATABASE])
         view.put_record(sharding.without_sharding(record), index)
 
 
@@ -150,18 +153,25 @@ def release(view: View, fields: Fields, index: int) -> None:
 
 # ---------------------------------------------------------------- their parts
 
-USED_NUMBERS = "shard_numbers/"  # before the name of a database, in the table `cluster`
 
+def _note_kept(view: View, settings: Mapping[str, Any], shards: Sequence[Shard] = ()) -> None:
+    """Folders of a database's shards may outlive it. No later resharding under its name may take or delete them.
 
-def _keep_numbers(view: View, record: Record) -> None:
-    """Folders of a database's shards may outlive it. No later resharding under its name may take or delete them."""
-    settings = record[SHARDED_DATABASE]
-    view.put("cluster", USED_NUMBERS + settings["Name"].lower(), settings["NextNumber"])
+    shards: those whose folders a new database of its name is to use.
+    """
+    described = [
+        {"Number": shard.number, "Buckets": shard.buckets, "Members": database_topology.complete_copies(shard.topology)}
+        for shard in shards
+        if shard.number != ORIGINAL
+    ]
+    key = KEPT_SHARDS + settings["Name"].lower()
+    view.put("cluster", key, {"NextNumber": settings["NextNumber"], "Shards": described})
 
 
 def _settings(view: View, record: Mapping[str, Any], least_number: int) -> dict[str, Any]:
     name = record["DatabaseName"]
-    next_number = max(least_number, view.get("cluster", USED_NUMBERS + name.lower()) or 0)
+    kept = view.get("cluster", KEPT_SHARDS + name.lower())
+    next_number = max(least_number, kept["NextNumber"] if kept else 0)
     return {"Name": name, "Id": group_id(record), "NextNumber": next_number, "Resharding": None, "LastResharding": None}
 
 

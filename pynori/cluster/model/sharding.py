@@ -23,6 +23,7 @@ from pynori.errors import InvalidArgument, ShardUnavailable
 BUCKET_COUNT: Final = 1 << 20
 SHARD: Final = "Shard"
 SHARDED_DATABASE: Final = "ShardedDatabase"
+KEPT_SHARDS: Final = "kept_shards/"  # before the name of a database, in the table `cluster`
 SEPARATOR: Final = "$"
 BITMAPS_CACHED: Final = 64  # of 128 KB each
 ORIGINAL: Final = -1  # the number of the group of a database that is being converted; it keeps the plain name

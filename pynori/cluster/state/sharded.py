@@ -91,10 +91,17 @@ class ShardedDatabases:
             placed.append(members)
         return placed
 
-    def open_nodes(self, shard_map: ShardMap) -> list[str]:
+    def kept_shards(self, name: str) -> list[dict[str, Any]]:
+        """Return the shards of the last database of a name, if its deletion has kept the files."""
+        kept = self._replica.tables["cluster"].get(sharding.KEPT_SHARDS + name.lower())
+        return list(kept["Shards"]) if kept else []
+
+    def open_nodes(self, name: str) -> list[str]:
         """Return the nodes that may get further instances of a database's shards."""
         known = self._replica.topology
-        drained, emptied = topology.drained(known), shard_map.settings.get(EMPTIED, ())
+        shard_map = self.maps.get(name.lower())
+        drained = topology.drained(known)
+        emptied = () if shard_map is None else shard_map.settings.get(EMPTIED, ())
         return [tag for tag, node in topology.nodes(known).items() if tag not in drained and node["id"] not in emptied]
 
     # ------------------------------------------------------------ changing

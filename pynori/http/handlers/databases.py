@@ -38,7 +38,8 @@ from pynori.server.databases.record_checks import (
 from pynori.server.parts.tenants.settings import stated_limits, with_limits_of
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
-from pynori.server.sharding.changes import asks_for_shards, shown_topology, with_default_shards
+from pynori.server.sharding.changes import asks_for_shards, shown_topology, with_default_shards, with_shards
+from pynori.server.sharding.kept_folders import kept_shards
 from pynori.server.sharding.status import shown_record, summary
 
 # The server alone writes these, and clients send them back in another form.
@@ -147,6 +148,10 @@ async def create(request: Request) -> Response:
     node_count = len(topology.nodes(request.server.state.topology))
     copies = min(request.number("replicationfactor", 1, 0, 1_000), node_count)  # more than there are nodes: on each one
     record = with_default_shards(record, request.server.settings.default_shard_count)
+    if not records.has(name) and (
+        kept := await kept_shards(request.server.state, request.server.sharding.network, name)
+    ):
+        record, copies = with_shards(record, kept), 1
     if asks_for_shards(record):
         created = await request.server.sharding.changes.create(record, copies)
     else:

@@ -88,7 +88,7 @@ class Balancer:
         # The key of an encrypted database goes only where an operator sends it.
         if not balancing.moves_shards or state.records.is_encrypted(shard_map.record_name):
             return False
-        targets = state.sharded.open_nodes(shard_map)
+        targets = state.sharded.open_nodes(shard_map.name)
         topologies = {shard.name: dict(shard.topology) for shard in shard_map.shards}
         for move in relocation.plan_spread(topologies, targets, zones=relocation.zones_of(state)):
             if move.source and not topologies[move.database]["PriorityOrder"]:

@@ -184,10 +184,8 @@ class ShardChanges:
         shard_map = self._state.sharded.get(name)
         staying = [] if shard_map is None else [shard for shard in shard_map.shards if shard not in sources]
         factor = replication_factor or max(source.topology["ReplicationFactor"] for source in sources)
-        if records.is_encrypted(record):  # its key goes only where an operator has sent it
-            among = {tag for shard in (*sources, *staying) for tag in database_topology.instances(shard.topology)}
-        else:
-            among = set() if shard_map is None else set(self._state.sharded.open_nodes(shard_map))
+        holders = {tag for shard in (*sources, *staying) for tag in database_topology.instances(shard.topology)}
+        among = holders if records.is_encrypted(record) else None  # a key goes only where an operator has sent it
         index, _ = await self._state.sharded.propose(
             "begin",
             database=name,
@@ -228,11 +226,11 @@ class ShardChanges:
         among: Collection[str] | None = None,
     ) -> list[dict[str, Any]]:
         """Return new groups as the cluster's commands take them. The nodes of an encrypted database get its key."""
-        tags: Collection[str] = among or list(topology.nodes(self._state.topology))
+        nodes = topology.nodes(self._state.topology)
+        open_nodes = self._state.sharded.open_nodes(record["DatabaseName"])
+        preferred = among or (open_nodes if len(open_nodes) >= factor else nodes)  # the number of copies comes first
         named_nodes = [named for _, named in wanted]
-        if len(tags) < factor and not records.is_encrypted(record):  # the number of copies comes first
-            tags = list(topology.nodes(self._state.topology))
-        tags = {*tags, *(tag for named in named_nodes for tag in named if tag in topology.nodes(self._state.topology))}
+        tags = {*preferred, *(tag for named in named_nodes for tag in named if tag in nodes)}
         placed = self._state.sharded.place(min(factor, len(tags)), named_nodes, staying, tags)
         if records.is_encrypted(record):
             database_topology.check_stays(record["Topology"])
@@ -291,6 +289,16 @@ def with_default_shards(record: Record, shard_count: int) -> Record:
     if not shard_count or asks_for_shards(record) or (isinstance(known, dict) and known.get("Members")):
         return record
     return {**record, "Sharding": {"Shards": {str(number): known for number in range(shard_count)}}}
+
+
+def with_shards(record: Record, shards: Sequence[Mapping[str, Any]]) -> Record:
+    """Return a client's record with these shards, each with Number, Buckets and Members, in the place of its own."""
+    ranges = sorted((start, shard["Number"]) for shard in shards for start, _ in shard["Buckets"])
+    asked = {
+        "Shards": {str(shard["Number"]): {"Members": shard["Members"]} for shard in shards},
+        "BucketRanges": [{"BucketRangeStart": start, "ShardNumber": number} for start, number in ranges],
+    }
+    return {**record, "Sharding": asked}
 
 
 def _asked_shards(asked: Mapping[str, Any]) -> tuple[list[int], list[Wanted], bool]:

@@ -6,13 +6,14 @@ import asyncio
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Final
 
 from prometheus_client.metrics_core import Metric
 
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import sharding
-from pynori.cluster.model.sharding import State
+from pynori.cluster.model.sharding import ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.orchestrator.resharding import Resharding
@@ -27,7 +28,7 @@ from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard import ShardHost
-from pynori.server.sharding import balancer, hand_over, metrics
+from pynori.server.sharding import balancer, hand_over, kept_folders, metrics
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
 from pynori.server.sharding.network import ShardNetwork
@@ -46,6 +47,7 @@ class ShardingService(Service):
         self.calls.register("report", hand_over.report, Needs.OPEN)
         self.calls.register("take over", hand_over.take_over, Needs.OPEN)
         self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
+        self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
         self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer)
         self.changes = ShardChanges(databases, state, clock, rand)
         self._balancer = balancer.Balancer(state, databases, self.changes, self.shards, clock)
@@ -93,7 +95,18 @@ class ShardingService(Service):
                     opened.follow_other_groups()
 
     def problems(self) -> list[Problem]:
-        return self._balancer.problems
+        outages = [problem for shard_map in self._state.sharded.all() for problem in self._outages(shard_map)]
+        return outages + self._balancer.problems
+
+    def _outages(self, shard_map: ShardMap) -> Iterator[Problem]:
+        if shard_map.lost:
+            text = f"the shard with the buckets {sharding.describe(shard_map.lost)} was lost with its last node"
+            advice = f"Restore a backup, or run: pynori database shard add {shard_map.name} --replace-lost"
+            yield Problem("shard-lost", text, advice, database=shard_map.name)
+        for shard in shard_map.shards:
+            if not any(map(self.network.is_reachable, shard.members)):
+                text = f"shard {shard.number} is unavailable, because node {', '.join(shard.members)} does not respond"
+                yield Problem(f"shard-down/{shard.number}", text, "Start that node.", database=shard_map.name)
 
     def families(self) -> Iterator[Metric]:
         return metrics.families(self._state.sharded.all(), self._databases.open_databases())

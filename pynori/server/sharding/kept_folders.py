@@ -1,0 +1,48 @@
+"""Finds the folders that the deletion of a sharded database has kept. A new one of its name gets all or none."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from pynori.cluster.model import sharding, topology
+from pynori.cluster.state import ClusterState
+from pynori.errors import OperationFailed, Unavailable
+from pynori.orchestrator.shards import Instance, Network, together
+from pynori.server.databases.databases import Databases
+
+CALL: Final = "has folder"
+
+
+def serve(databases: Databases, state: ClusterState, name: str, *_: object) -> bool:
+    return databases.files.exist(name) and state.files.deleted_here(name) is None
+
+
+async def kept_shards(state: ClusterState, network: Network, name: str) -> list[dict[str, Any]]:
+    """Return the Number, Buckets and Members of the shards whose folders are there, or none if no folder is.
+
+    Raises OperationFailed if some shard is missing.
+    """
+    known = state.sharded.kept_shards(name)
+    shards = await together(_with_holders(state, network, name, shard) for shard in known)
+    missing = [sharding.group_name(name, shard["Number"]) for shard in shards if not shard["Members"]]
+    if missing and len(missing) < len(shards):
+        raise OperationFailed(
+            f"a deleted database '{name}' has left the folders of its shards, but not {', '.join(missing)}. "
+            "Put those back, or move the others away."
+        )
+    return [] if missing else shards
+
+
+async def _with_holders(state: ClusterState, network: Network, name: str, shard: Mapping[str, Any]) -> dict[str, Any]:
+    group = sharding.group_name(name, shard["Number"])
+    holders = []
+    for node in shard["Members"]:
+        try:
+            if node in topology.nodes(state.topology) and await network.send(Instance(node, group, ""), CALL, ()):
+                holders.append(node)
+        except Unavailable as error:
+            raise OperationFailed(
+                f"node {node} may have kept '{group}' of a deleted database, and does not respond: {error.message}"
+            ) from error
+    return {**shard, "Members": holders}
