@@ -108,7 +108,8 @@ def encoded(body: Any) -> bytes | None:
 
 def fetch(method: str, url: str, body: Any = None) -> Any:
     """Send a request over a new connection, and return the JSON of the response."""
-    with urllib.request.urlopen(urllib.request.Request(url, encoded(body), method=method), timeout=900) as response:
+    request = urllib.request.Request(url, encoded(body), {"Content-Type": "application/json"}, method=method)
+    with urllib.request.urlopen(request, timeout=900) as response:
         return json.loads(response.read() or b"{}")
 
 
