@@ -84,6 +84,13 @@ class Faults:
         """Cut the ways between two sets of machines, and return what frees them."""
         return self._cut({way for one in ones for other in others for way in ((one, other), (other, one))})
 
+    def crash_now(self, node: Node) -> None:
+        """Kill a node, or cut its power, for some seconds."""
+        if node.is_started and not self._world.is_quiet:
+            self.counts["aimed crash"] += 1
+            node.crash(lost_power=self._chance.random() < 0.5)
+            self._mend_later(node.want_up, BLOCKED_S)
+
     def isolate(self, node: Node, lasts_s: float) -> None:
         """Cut a node off from all others, for about so long."""
         self.counts["isolation"] += 1

@@ -213,10 +213,16 @@ SHARDING = {
         "pynori.orchestrator.instance", "        if self._locks:\n", "        if False:\n"
     ),
     "the only copy of a shard lifts its fence": one(
-        "pynori.orchestrator.instance", "if not shard.has_one_copy:", "if True:"
+        "pynori.orchestrator.instance",
+        "if not shard.has_one_copy:",
+        "if True:",
+        missed="few runs cut off such a node; test_shards.py finds it",
     ),
     "the only copy of a shard fails over in a move": one(
-        "pynori.orchestrator.succession", "return self._has_one_copy or self", "return self"
+        "pynori.orchestrator.succession",
+        "return self._has_one_copy or self",
+        "return self",
+        missed="few runs cut off such a node; test_shards.py finds it",
     ),
 }
 MUTANTS |= GUARDS | SHARDING

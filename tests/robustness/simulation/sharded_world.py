@@ -39,6 +39,7 @@ AIMED_SHARE = 0.3  # of the fences, switches, moves and bursts, during which a f
 FENCE_S = 0.04  # about as long as an undisturbed fence lasts
 PROPOSAL_S = 0.005  # and as long as the cluster takes to agree on a command
 COMMIT_S = 0.015  # or a batch over several shards from its request to its response
+CRASHED_DECISIONS_SHARE = 0.03
 BURSTS_PER_S = 1.5
 BURST_ACTS = 8
 ISOLATION_S = FENCE_S_MAX + 2  # at least, so that the isolated node is left to itself with its fence
@@ -53,6 +54,7 @@ class ShardedWorld(World):
         super().__init__(seed, directory, plan or Plan.draw_sharded(chance), is_traced)
         self.transfers = Transfers(self, chance)
         self._seen_map: dict[str, ShardMap | None] = {}  # by node
+        self._is_working = False  # the database has been set up
         self._isolated_until = 0.0  # a run has at most one isolation
         self._events: set[tuple[str, Any]] = set()  # that have been counted
 
@@ -100,10 +102,24 @@ class ShardedWorld(World):
         self._isolated_until = self.time.now + ISOLATION_S
         self.faults.isolate(giver, 2 * ISOLATION_S)
 
+    def _decided(self, tag: str) -> None:
+        """Sometimes crash a coordinator between its decision and the moment at which the others hear of it."""
+        may_crash = self._is_working and {"kill", "power"} & set(self.plan.armed)
+        if may_crash and self._chance.random() < CRASHED_DECISIONS_SHARE:
+            for node in self.nodes:
+                if node.tag == tag:
+                    self.time.after(0.0, partial(self.faults.crash_now, node))
+
     # ---- the run
 
     def run(self) -> Result:
-        plain_command, plain_retire = Resharding._command, database_topology.retire
+        plain_command = Resharding._command
+        plain_retire = database_topology.retire
+        plain_apply_all = commit.Coordinator._apply_all
+
+        def apply_all(coordinator: commit.Coordinator, *arguments: Any) -> Awaitable[Any]:
+            self._decided(coordinator._own.node)
+            return plain_apply_all(coordinator, *arguments)
 
         def command(resharding: Resharding, name: str, **fields: Any) -> Awaitable[int]:
             if name == "switch":
@@ -116,7 +132,11 @@ class ShardedWorld(World):
             self._hand_over(tag)
             return plain_retire(topology, tag)
 
-        with mock.patch.object(Resharding, "_command", command), mock.patch.object(database_topology, "retire", retire):
+        with (
+            mock.patch.object(Resharding, "_command", command),
+            mock.patch.object(database_topology, "retire", retire),
+            mock.patch.object(commit.Coordinator, "_apply_all", apply_all),
+        ):
             return super().run()
 
     async def _create(self, server: Server) -> None:
@@ -146,6 +166,7 @@ class ShardedWorld(World):
             raise Broken(f"without a fault, '{act}' fails: {failures[0]}")
 
     def _work(self) -> None:
+        self._is_working = True
         self._again(BURSTS_PER_S, self.time.now + self.plan.active_s, self._burst)
         super()._work()
         self._again(ISOLATED_ACTS_PER_S, self._isolated_until, self.clients.act)
