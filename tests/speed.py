@@ -25,6 +25,7 @@ LONGEST = (
     "tests/system/recovery/test_disasters.py",
     "tests/robustness/simulation/",
     "tests/studio/",
+    "tests/sharding/",
 )
 
 

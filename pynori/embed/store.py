@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import warnings
+from contextlib import ExitStack
 from pathlib import Path
 
 import msgspec
@@ -38,7 +39,10 @@ def open_store(directory: Path, create: bool, key: Key | None = None) -> Documen
     try:
         if (directory / "data.pynori").exists():
             store = DocumentStore.open(str(directory), NODE_TAG, key=key)
-            _keep_to_shard(store, directory)
+            with ExitStack() as opened:
+                opened.callback(store.close)
+                _keep_to_shard(store, directory)
+                opened.pop_all()
             return store
         if (directory / "PYNORI").exists():
             raise InvalidArgument(

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from pynori.orchestrator.balancing import median_bucket
-from tests.sharding.databases import Db, Refused
+from tests.sharding.databases import Refused
 from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until
 
@@ -19,11 +19,12 @@ def fill(db, megabytes):
     db.store({f"things/{number}": {"Text": generator.randbytes(1_000).hex()} for number in range(megabytes * 500)})
 
 
-def on_first_node(cluster, name, settings):
-    db = Db(cluster.nodes[0].url, name)
-    record = {"Sharding": {"Shards": {number: {"Members": ["A"]} for number in "012"}}, "Settings": settings}
-    db.server.ask("PUT", "/admin/databases", record, name=name)
-    return db
+@pytest.fixture
+def crowded(cluster):
+    """A database with three shards on the first node, which do not move yet."""
+    shards = {number: {"Members": ["A"]} for number in "012"}
+    with cluster.database(Sharding={"Shards": shards}, Settings={"Sharding.MoveShards": "false"}) as db:
+        yield db
 
 
 def test_the_median_halves_the_bytes():
@@ -40,16 +41,17 @@ def test_a_large_shard_is_split_in_halves(cluster):
         assert "larger than" in db.status()["LastResharding"]["Reason"]
 
 
-def test_shards_move_to_emptier_nodes_under_load(cluster):
-    db = on_first_node(cluster, "crowded", {})
+def test_shards_move_to_emptier_nodes_under_load(crowded):
+    db = crowded
     with Transfers([db]) as transfers:
+        db.ask("PUT", "/admin/configuration/settings", {})
         wait_until(lambda: sorted(shard["Members"] + shard["Rehabs"] for shard in serving(db)) == [["A"], ["B"], ["C"]])
         transfers.wait_for_more()
     assert (transfers.failures, transfers.faults(db)) == ([], [])
 
 
-def test_a_slow_move_can_be_cancelled(cluster):
-    db = on_first_node(cluster, "slow", {"Sharding.MoveShards": "false"})
+def test_a_slow_move_can_be_cancelled(crowded):
+    db = crowded
     fill(db, 30)
     db.ask("PUT", "/admin/configuration/settings", {"Sharding.MaxCopyMbPerSecond": "1"})
     wait_until(lambda: any(shard["Moves"] for shard in serving(db)))

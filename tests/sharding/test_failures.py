@@ -37,11 +37,16 @@ def test_a_shard_that_is_down_is_named_and_the_others_serve(own_cluster):
 def test_batches_stay_whole_when_nodes_are_killed_during_a_split(own_cluster):
     db = own_cluster.create(3)
     with Transfers([db.through(node) for node in own_cluster.nodes]) as transfers:
-        db.server.ask("POST", "/admin/resharding/split", name=db.name, shard=1)
+        db.store({f"ballast/{number}": {"Text": "x" * 5_000} for number in range(1_200)})
+        db.server.ask("POST", "/admin/resharding/split", name=db.name, shard=1, bytesPerSecond=1_000)
         for node in own_cluster.nodes:
             node.kill()
             node.start()
             transfers.wait_for_more()
+        assert db.status()["Resharding"] is not None
+        wait_until(
+            lambda: db.server.send("POST", "/admin/resharding/rate", name=db.name, bytesPerSecond=0).status == 204
+        )
         wait_until(lambda: db.status()["LastResharding"], ignore=(Refused,))
         transfers.wait_for_more()
     assert db.status()["LastResharding"]["Outcome"] == "Completed"

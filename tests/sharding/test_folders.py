@@ -7,6 +7,7 @@ import pytest
 import pynori
 from pynori.errors import WrongShard
 from tests.sharding.databases import Refused
+from tests.waiting import wait_until
 
 
 def delete(db, hard):
@@ -51,3 +52,12 @@ def test_a_part_of_the_kept_folders_is_not_taken_for_the_whole(cluster):
             folder.get(foreign)
         with pytest.raises(WrongShard):
             folder.put(foreign, {})
+
+
+def test_the_incomplete_copies_of_a_conversion_are_not_kept(cluster):
+    db = cluster.create()
+    db.store({f"things/{number}": {"Text": "x" * 5_000} for number in range(800)})
+    db.server.ask("POST", "/admin/resharding/divide", name=db.name, shards=2, bytesPerSecond=1_000)
+    wait_until(lambda: db.status()["Resharding"]["Processed"])
+    delete(db, hard=False)
+    assert not [path for node in cluster.nodes for path in node.directory.glob(f"Databases/{db.name}$*")]

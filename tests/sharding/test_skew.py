@@ -86,3 +86,12 @@ def test_the_limit_of_errors_counts_the_documents_of_all_shards(db):
     wait_until(lambda: db.ask("GET", "/indexes/stats")["Results"][0]["State"] == "Error")
     with pytest.raises(Refused, match="5 of 26 documents"):
         db.query("from index Lengths")
+
+
+def test_a_shard_that_has_refused_the_usual_vectors_fails_the_search(db):
+    odd, usual = db.id_in(0), db.id_in(1)
+    db.store({odd: {"Vector": [1, 0]}})
+    db.store({f"{number}${usual}": {"Vector": [1, number, 0]} for number in range(20)})
+    db.store({f"more${odd}": {"Vector": [1, 1, 1]}})
+    with pytest.raises(Refused, match="first one of a shard has 2"):
+        db.query("from Things where vector.search(Vector, $vector)", QueryParameters={"vector": [1, 1, 1]})

@@ -24,8 +24,6 @@ def create(view: View, fields: Fields, index: int) -> None:
     record = backups.with_server_wide(view, databases.new_record(view, fields))
     numbers = [group["Number"] for group in fields["groups"]]
     record = {**record, SHARDED_DATABASE: _settings(view, record, max(numbers) + 1)}
-    if view.get("cluster", KEPT_SHARDS + record["DatabaseName"].lower()):
-        _note_kept(view, record[SHARDED_DATABASE])
     _check_room(view, len(numbers), len(numbers))
     for number, group in zip(numbers, fields["groups"], strict=True):
         _add_group(view, record, number, group, State.SERVING, index)
@@ -39,8 +37,9 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
     if groups and not fields["hard"]:
         shard_map = ShardMap(groups)
         _note_kept(view, shard_map.settings, shard_map.shards)
-    for name in names:
-        databases.delete(view, {**fields, "name": name, "nodes": None}, index)
+    for name, record in zip(names, groups, strict=True):
+        is_hard = fields["hard"] or sharding.state_of(record) is State.FILLING  # it has an incomplete copy
+        databases.delete(view, {**fields, "name": name, "nodes": None, "hard": is_hard}, index)
     return names
 
 

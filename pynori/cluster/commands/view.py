@@ -109,6 +109,8 @@ class View:
         key = record["DatabaseName"].lower()
         before = self.get("records", key)
         self.put("records", key, {**record, "Etag": index})
+        if before is None:
+            self._forget_kept_shards(sharding.plain_name(key))
         if before is None or not sharding.is_shard(record):
             return
         shared = sharding.shared_fields(record)
@@ -117,6 +119,12 @@ class View:
                 self.put(
                     "records", group["DatabaseName"].lower(), {**shared, **sharding.own_fields(group), "Etag": index}
                 )
+
+    def _forget_kept_shards(self, database: str) -> None:
+        """A new database has taken the name, so the shards of an earlier one are not offered to the next."""
+        kept = self.get("cluster", sharding.KEPT_SHARDS + database)
+        if kept and kept["Shards"]:
+            self.put("cluster", sharding.KEPT_SHARDS + database, {**kept, "Shards": []})
 
     def groups(self, name: str) -> list[Record]:
         """Return the records of all groups of the sharded database to which a name belongs; none if it is unsharded."""

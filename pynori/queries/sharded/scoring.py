@@ -16,7 +16,8 @@ from pynori_core.base import xxh3_64_of
 from pynori_core.index import Matches, weighted_scores
 from pynori_core.plans import counts_by_value
 
-from pynori.errors import InvalidQuery
+from pynori.errors import InvalidQuery, OperationFailed
+from pynori.indexes.progress import IndexProgress
 from pynori.queries.match import more_like_this
 from pynori.queries.match.entries import NOTHING, Column, Ids
 from pynori.queries.match.fulltext import FullText, rarity
@@ -157,6 +158,11 @@ class ShardVectors(Vectors):
         usual = max(sorted(entry_counts), key=entry_counts.__getitem__)
         if field.dimensions == usual:
             return super()._scores_in(name, field, *search)
+        if IndexProgress.read(self._snapshot).map_errors:  # these may be vectors that an unsharded index would have
+            raise OperationFailed(
+                f"most vectors of '{name}' have {usual} dimensions. The first one of a shard has {field.dimensions}, "
+                "and that shard has refused others. Correct that document, and reset the index."
+            )
         return {}
 
     def _among_best(self, nearest: dict[int, float], field: VectorField, vector: bytes, count: int) -> dict[int, float]:

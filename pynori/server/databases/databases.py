@@ -485,8 +485,11 @@ class Databases(OpenDatabases):
     async def pending_deletes(self, names: list[str], wait_s: float) -> list[str]:
         """The tags of the nodes that have not removed the files of deleted databases, after `wait_s` at most."""
 
+        keys = {name.lower() for name in names}
+        groups = [key for key in self._state.tables["deleting"] if key in keys or sharding.plain_name(key) in keys]
+
         def pending() -> list[str]:
-            return sorted({tag for name in names for tag in self._state.files.deletions(name)} - {self._state.node_tag})
+            return sorted({tag for key in groups for tag in self._state.files.deletions(key)} - {self._state.node_tag})
 
         await self._until_others_have(pending, wait_s)
         return pending()

@@ -31,7 +31,14 @@ async def kept_shards(state: ClusterState, network: Network, name: str) -> list[
             f"a deleted database '{name}' has left the folders of its shards, but not {', '.join(missing)}. "
             "Put those back, or move the others away."
         )
-    return [] if missing else shards
+    if missing or not shards:
+        return []
+    if sharding.union(shard["Buckets"] for shard in shards) != sharding.ALL_BUCKETS:
+        raise OperationFailed(
+            f"a deleted database '{name}' had lost a shard, and has left the folders of the others. "
+            "Export them, and move them away."
+        )
+    return shards
 
 
 async def _with_holders(state: ClusterState, network: Network, name: str, shard: Mapping[str, Any]) -> dict[str, Any]:
