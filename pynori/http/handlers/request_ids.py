@@ -29,7 +29,9 @@ from pynori.http.core.response import Answer, Reply, Response, json_response, se
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
 from pynori.runtime.scheduling import gil
+from pynori.server.parts.shard import DatabaseShard
 
+ENTRY_SIZE_BYTES = 1_000  # of a remembered response, beside its body
 _TICKET = f"{TICKET_FIELD}: %b\r\n".encode("ascii")
 
 
@@ -54,7 +56,9 @@ async def once(
     try:
         if not id.is_for(database.id):
             raise RequestIdExpired(f"the request id is for another instance of the database, on node {id.node_tag}")
-        response = await settle(write(Receipt(id.name, digest)))
+        attempt = partial(write, Receipt(id.name, digest))
+        shard = request.open_database().shard if database.neighbours is not None else None
+        response = await (settle(attempt()) if shard is None else _remembered(shard, (id.name, digest), attempt))
     except (TimeoutExpired, UnknownOutcome):
         raise  # this very request is stored, or may be
     except PynoriError as error:
@@ -66,11 +70,29 @@ async def once(
             raise
         results = await gil.run(is_long, partial(receipts.results_in, receipt, digest, database.get))
         if results is None:
-            raise TimeoutExpired("the write is stored, but its result was too large to keep") from None
+            raise TimeoutExpired(
+                "the write is stored, but its result was too large to keep, or is on several shards"
+            ) from None
         response = await gil.run(is_long or len(receipt) > LOOP_BODY_SIZE_BYTES_MAX, partial(render, results))
     with suppress(PynoriError):  # a database that has closed since must not look as if it had refused the write
         response.fields += ticket_field(database)
     return response
+
+
+async def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Callable[[], Reply]) -> Response:
+    """Make a write once, and keep its response in memory. A receipt has only the results of its own shard."""
+    writing = shard.responses.get(key)
+    if writing is None or (writing.done() and (writing.cancelled() or writing.exception() is not None)):
+        writing = asyncio.ensure_future(settle(attempt()))
+        writing.add_done_callback(partial(_count_size, shard, key))
+        shard.responses.put(key, writing, ENTRY_SIZE_BYTES)
+    response: Response = await asyncio.shield(writing)
+    return Response(response.status, response.body, response.fields, response.content_type)
+
+
+def _count_size(shard: DatabaseShard, key: tuple[bytes, int], writing: asyncio.Future[Any]) -> None:
+    if not writing.cancelled() and writing.exception() is None:
+        shard.responses.put(key, writing, ENTRY_SIZE_BYTES + len(writing.result().body))
 
 
 async def outcome(request: Request) -> Response:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 import msgspec
 from pynori_core.base import xxh3_64_of
@@ -17,14 +17,17 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.kinds import BUCKETS_NOTE, note_command
 from pynori.errors import DatabaseLoadFailure
+from pynori.limits import MIB
 from pynori.orchestrator.instance import ShardInstance
 from pynori.orchestrator.shards import Network, Shards
 from pynori.parts.part import Part
+from pynori.runtime.cache import LruCache
 from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.operations import Operation
 
+RESPONSES_SIZE_BYTES: Final = 2 * MIB
 LOOK_S: Final = 0.25  # between two looks at the batches that a failure has interrupted
 # Positions with a hash of the buckets and of the group for which the files were made.
 BUCKETS_MARK: Final = "shard/buckets"
@@ -49,6 +52,8 @@ class DatabaseShard(Part):
         self.instance: ShardInstance | None = None
         self.request_count = 0  # of the requests for the whole database that are running here
         self.filled_etag = 0  # up to which its items are copies from a resharding's sources, as far as it knows
+        # Of the latest writes with request ids, by the id and the hash of the request.
+        self.responses = LruCache[tuple[bytes, int], asyncio.Future[Any]](RESPONSES_SIZE_BYTES)
         self.on_look: Callable[[], None] = lambda: None
         self._database = database
         self._state = state
