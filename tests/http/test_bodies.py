@@ -20,7 +20,7 @@ CLIENT = "PUT /databases/db/admin/configuration/client"
         (CREATE, {"Expiration": {"DeleteFrequencyInSec": 0}}, "'DeleteFrequencyInSec' must be"),
         (CREATE, {"Revisions": {"Collections": {"Users": {"Disabled": "no"}}}}, "'Disabled' must be"),
         (CREATE, {"PeriodicBackups": [{"Name": "nightly"}]}, "must have a 'FullBackupFrequency'"),
-        (CREATE, {"Sharding": {"Shards": {"0": {}}}}, "'Sharding' asks for"),
+        (CREATE, {"Sharding": {"Shards": {"first": {}}}}, "'Shards' of 'Sharding' must be"),
         (CREATE, {"Settings": ["a"]}, "'Settings' must be an object"),
         (CREATE, {"Settings": {"Indexing.MapBatchSize": "many"}}, "'Indexing.MapBatchSize' must be an integer"),
         (CREATE, {"Topology": "A"}, "'Topology' must be an object"),

@@ -83,3 +83,11 @@ def test_a_slow_conversion_shows_progress_and_can_be_cancelled(plain):
 def test_a_shard_cannot_be_deleted(db):
     with pytest.raises(Refused, match="its documents would be lost"):
         db.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [f"{db.name}$1"], "HardDelete": True})
+
+
+def test_an_added_shard_has_no_buckets_and_the_next_number(db):
+    with pytest.raises(Refused, match="the next one must be 3"):
+        db.server.ask("PUT", "/admin/databases/shard", name=db.name, shardNumber=1)
+    added = db.server.ask("PUT", "/admin/databases/shard", name=db.name, dynamicNodeDistribution="true")
+    assert (added["ShardNumber"], added["ShardTopology"]["DynamicNodesDistribution"]) == (3, True)
+    assert db.status()["Shards"][3]["Buckets"] == []

@@ -344,7 +344,7 @@ def test_the_side_panel(page: Page, scenario: Scenario, db: str) -> None:
     expect(panel).to_contain_text("2.50")
     assert scenario.field(1, db, "notes/1", "Lines") == [{"N": 1}, {"N": 2.5}]
     click(panel, "ALFKI")
-    expect(panel.get_by_role("heading")).to_have_text("ALFKI")
+    expect(panel.get_by_role("heading")).to_have_text(["ALFKI"])  # a list waits while the old headings are shown
     page.go_back()
     expect(panel.get_by_role("heading").first).to_have_text("notes/1")
 

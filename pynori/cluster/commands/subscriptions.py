@@ -41,11 +41,11 @@ def entries_of(view: View, database: str) -> list[Entry]:
 
 def create(view: View, fields: Fields, index: int) -> Entry:
     """fields: entry; its id may be 0 and its name empty. Returns it as it is stored."""
-    created = [_create(view, shard, index) for shard in _for_each_shard(view, fields, "entry")]
+    created = [_create_in(view, shard, index) for shard in _for_each_shard(view, fields, "entry")]
     return created[0]
 
 
-def _create(view: View, fields: Fields, index: int) -> Entry:
+def _create_in(view: View, fields: Fields, raft_index: int) -> Entry:
     entry = fields["entry"]
     others = [view.get(TABLE, key) for key in view.keys(TABLE, _key(view, fields, ""))]
     if len(others) >= limits.SUBSCRIPTIONS_MAX:
@@ -53,11 +53,11 @@ def _create(view: View, fields: Fields, index: int) -> Entry:
     ids, slots = {each["SubscriptionId"] for each in others}, {each["Slot"] for each in others}
     if entry["SubscriptionId"] in ids:
         raise AlreadyExists(f"a subscription with the id {entry['SubscriptionId']} already exists")
-    id = entry["SubscriptionId"] or next(each for each in itertools.count(index) if each not in ids)
+    id = entry["SubscriptionId"] or next(each for each in itertools.count(raft_index) if each not in ids)
     slot = next(each for each in itertools.count() if each not in slots)
     name = entry["SubscriptionName"] or str(id)
     return _put_new(
-        view, fields, {**entry, "SubscriptionId": id, "SubscriptionName": name, "Slot": slot, "Version": index}
+        view, fields, {**entry, "SubscriptionId": id, "SubscriptionName": name, "Slot": slot, "Version": raft_index}
     )
 
 

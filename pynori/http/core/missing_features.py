@@ -20,8 +20,8 @@ FEATURES: dict[str, tuple[str, str]] = {
     "queue sinks (Kafka, RabbitMQ)": ("", "~/admin/queue-sink ~/queue-sink"),
     "performance reports of CDC sinks": ("/databases/{db}/etl/stats", "~/cdc-sink"),
     "AI agents and GenAI tasks": ("", "~/admin/ai ~/ai /admin/ai /assistant"),
-    "sharded databases": (
-        "",
+    "sharding by prefix, choosing orchestrators, and deleting shards": (
+        "ids with '$', and /admin/resharding/merge",
         "~/admin/sharding ~/timeseries/ranges /admin/databases/orchestrator /admin/databases/shard /admin/resharding",
     ),
     "pull replication (hubs and sinks)": (

@@ -42,7 +42,14 @@ async def add_shard(request: Request) -> Response:
     name = request.named_database()
     nodes = [request.tag_of(node) for node in request.texts("node")]
     factor = request.number("replicationfactor", 0, 0, 1_000)
+    state = request.server.state
+    next_number = state.sharded.find(name).settings["NextNumber"]
+    if request.number("shardnumber", next_number) != next_number:
+        raise InvalidArgument(f"the numbers of shards are never used again, so the next one must be {next_number}")
     shard = await request.server.sharding.changes.add_shard(name, factor, nodes, request.flag("replacelost"))
+    if request.flag("dynamicnodedistribution"):
+        await state.records.change_topology(shard.name, lambda known: {**known, "DynamicNodesDistribution": True})
+        shard = state.sharded.find(name).numbered(shard.number)
     added = {
         "DatabaseName": sharding.plain_name(shard.name),
         "ShardNumber": shard.number,

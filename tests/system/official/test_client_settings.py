@@ -37,7 +37,6 @@ MISSING_ROUTES = {
         ("POST", f"{DATABASE}/ai/agent", "AI agents"),
     ),
     **dict.fromkeys(("after", "detailLevel"), ("GET", f"{DATABASE}/ai/agent/conversation/messages", "AI agents")),
-    "dynamicNodeDistribution": ("PUT", "/admin/databases/shard", "sharded databases"),
     "validate": ("POST", "/admin/databases/unused-ids", "unused database ids"),
     "prefix": ("GET", f"{DATABASE}/studio/collections/fields", "RavenDB's Studio"),
     "groupId": ("GET", "/info/remote-task/topology", "from a RavenDB server"),
@@ -114,8 +113,7 @@ def calls_that_ask_for(class_name: str, name: str, dead_url: str) -> tuple[list[
         assert name in target
         return [("PUT", target, b"content")], "remoteAt"
     if class_name == "DatabaseRecord":
-        value = {"Shards": {"0": {}}} if name == "Sharding" else [{"Name": "t"}]
-        return [("PUT", "/admin/databases", {"DatabaseName": "new", name: value})], name
+        return [("PUT", "/admin/databases", {"DatabaseName": "new", name: [{"Name": "t"}]})], name
     if class_name in BACKUP_ROUTES:
         return [(*BACKUP_ROUTES[class_name], {"FullBackupFrequency": "0 0 * * *", name: {"Disabled": False}})], name
     if class_name in ("LocalSettings", "S3Settings"):
