@@ -168,11 +168,12 @@ def test_a_client_can_forbid_a_batch_over_several_buckets(db):
         db.ask("POST", "/bulk_docs", {"Commands": [put("users/1", {}), put("users/2", {})]}, **query)
 
 
-def test_a_repeated_batch_over_several_shards_gets_its_first_response(db):
+@pytest.mark.parametrize("command", [lambda id: patch(id, "this.Count++"), lambda id: put(id, {"Count": 1})])
+def test_a_repeated_batch_over_several_shards_gets_its_first_response(db, command):
     ids = one_id_per_shard(db)
     db.store({id: {"Count": 0} for id in ids})
     request_id = db.send("GET", "/stats", shardNumber=0).headers[TICKET_FIELD] + "0" * 32
-    body = {"Commands": [patch(id, "this.Count++") for id in ids]}
+    body = {"Commands": [command(id) for id in ids]}
     first, second = (db.ask("POST", "/bulk_docs", body, **{QUERY_KEY: request_id}) for _ in range(2))
     assert first == second
     assert [db.load(id)["Count"] for id in ids] == [1, 1, 1]

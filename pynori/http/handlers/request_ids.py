@@ -25,7 +25,7 @@ from pynori.errors import (
     UnknownOutcome,
 )
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Reply, Response, json_response, settle
+from pynori.http.core.response import Answer, Deferred, Reply, Response, json_response, settle
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
 from pynori.runtime.scheduling import gil
@@ -83,7 +83,10 @@ async def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Cal
     """Make a write once, and keep its response in memory. A receipt has only the results of its own shard."""
     writing = shard.responses.get(key)
     if writing is None or (writing.done() and (writing.cancelled() or writing.exception() is not None)):
-        writing = asyncio.ensure_future(settle(attempt()))
+        reply = attempt()
+        if type(reply) is Deferred and reply.recover is None and shard.is_settled:  # it has gone straight to the writer
+            return await settle(reply)  # type: ignore[return-value]
+        writing = asyncio.ensure_future(settle(reply))
         writing.add_done_callback(partial(_count_size, shard, key))
         shard.responses.put(key, writing, ENTRY_SIZE_BYTES)
     response: Response = await asyncio.shield(writing)

@@ -53,7 +53,9 @@ class SlowQueries:
     def keep(self, group_id: Callable[[str], str]) -> None:
         """Drop what is kept for deleted databases."""
         for gone in [key for key in self._counts if group_id(key[1]) != key[0]]:
-            del self._counts[gone], self._own[gone[0]]
+            del self._counts[gone]
+        for unused in self._own.keys() - {id for id, _ in self._counts}:  # the shards of a database share a log
+            del self._own[unused]
 
     def _ended(self, database: str, group_id: str, query: RunningQuery) -> None:
         """Called for each query that was listed as running, in its thread."""
