@@ -237,6 +237,9 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit(
             "SHARD_LOCK_WAIT_MS_MAX", "the wait for a document that a batch has locked", "Start the node that is named."
         ),
+        Limit("SHARD_MERGE_ROWS_MAX", "partial groups or terms that one query merges", "Add a condition on the key."),
+        Limit("SHARD_MERGE_SIZE_BYTES_MAX", "those groups or terms together", "Add a condition on the key."),
+        Limit("CHANGES_UNREAD_SIZE_BYTES_MAX", "notifications that a client has not read", "Read them sooner."),
         Limit("SCRIPT_FETCHES_MAX", "a chain of loads from other shards in one patch", "Split the script."),
     ),
     "Import and command line": (

@@ -56,6 +56,7 @@ class ShardingService(Service):
         self._clock = clock
         self.quick_parts = QuickParts(clock)
         self._tasks = Tasks()
+        self._has_shards = asyncio.Event()
         self._driven: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding
         self._retired_at: dict[str, float] = {}  # by the id of the group
         self._past_operations: deque[tuple[str, Operations]] = deque(maxlen=PAST_OPERATIONS_MAX)
@@ -88,6 +89,8 @@ class ShardingService(Service):
     def _state_changed(self, changed: Changed) -> None:
         """The links and the tombstones of an instance also depend on the records of the other groups."""
         maps = self._state.sharded.maps
+        if maps:
+            self._has_shards.set()
         keys = {key for table, key in changed if table == "records"} if maps else ()
         for database in set(map(sharding.plain_name, keys)):
             for opened in self.local_instances(database):
@@ -112,6 +115,8 @@ class ShardingService(Service):
         return metrics.families(self._state.sharded.all(), self._databases.open_databases())
 
     async def run(self) -> None:
+        if not self._state.sharded.maps:
+            await self._has_shards.wait()  # a server without sharded databases does not wake up for them
         self._tasks.start("balancer", self._balancer.run())
         try:
             while True:

@@ -141,8 +141,8 @@ MUTANTS = {
         "pynori.documents.time_rules", "            batch.flags = Flag.EXPIRED\n", ""
     ),
     "a request id is not kept": one(
-        "pynori.http.handlers.request_ids", "write(Receipt(id.name, digest))",
-        "write(Receipt(id.name[:8] + request.server.rand.random_bytes(16), digest))",
+        "pynori.http.handlers.request_ids", "write, Receipt(id.name, digest))",
+        "write, Receipt(id.name[:8] + request.server.rand.random_bytes(16), digest))",
     ),
     "a stopping node cuts the saves that wait": Mutant(
         "pynori.http.connection.listener",
