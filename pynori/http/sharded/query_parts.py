@@ -7,7 +7,6 @@ The stream also ends when the connection does, so an orchestrator that dies leav
 from __future__ import annotations
 
 import asyncio
-import itertools
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
@@ -66,8 +65,6 @@ class QueryParts:
 
     def __init__(self, server: Server) -> None:
         self._server = server
-        # A part of an earlier process must not be taken for one of this process.
-        self._ids = itertools.count(int.from_bytes(server.rand.random_bytes(6)))
         self._open: dict[int, tuple[Job, PartExecution]] = {}
 
     def register(self) -> None:
@@ -116,7 +113,7 @@ class QueryParts:
             opening, execution = await threads.answer(request.text, self._server.clock, part.open, planned.job)
         if execution is None:
             return opening
-        id = next(self._ids)
+        id = int.from_bytes(self._server.rand.random_bytes(7))  # unlike those of an earlier process
         self._open[id] = (planned.job, execution)
         return Streamed((id, opening), _Lease(partial(self._close, id)))
 
