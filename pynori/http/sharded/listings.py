@@ -52,9 +52,11 @@ def _documents(snapshot: DocumentSnapshot, scan: SnapshotScan, form: str, by_id:
             yield key, encode_json(shortened(json)) if form == "preview" else json
 
 
-def _by_prefix(database: Database, count: int, form: str, prefix: str, options: dict[str, str]) -> Iterator[Row]:
+def _by_prefix(database: Database, count: int, form: str, prefix: str, options: list[str]) -> Iterator[Row]:
+    matches, exclude, start_after = options
     with closing(database.snapshot()) as snapshot:
-        yield from _documents(snapshot, snapshot.by_prefix(prefix, count=count, **options), form, by_id=True)  # type: ignore[arg-type]
+        scan = snapshot.by_prefix(prefix, matches=matches, exclude=exclude, start_after=start_after, count=count)
+        yield from _documents(snapshot, scan, form, by_id=True)
 
 
 def _recent(database: Database, count: int, form: str, name: str) -> Iterator[Row]:
@@ -200,7 +202,7 @@ async def documents(orchestrator: Orchestrator, form: str = "", as_lines: bool =
     form = form or ("metadata" if request.flag("metadataonly") else "whole")
     if "startswith" not in request.query:
         return await _listing(orchestrator, "recent", form, "", as_lines=as_lines)
-    options = {name: request.text(name.replace("_", "")) for name in ("matches", "exclude", "start_after")}
+    options = [request.text(name) for name in ("matches", "exclude", "startafter")]
     return await _listing(orchestrator, "prefix", form, request.text("startswith"), options, as_lines=as_lines)
 
 
