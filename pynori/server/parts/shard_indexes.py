@@ -114,9 +114,20 @@ class ShardIndexes:
         """Give an index up if too many documents of all shards together fail. Call it after each batch."""
         if self._database.options.buckets is None or index in self._in_check or index.progress.failure is not None:
             return
-        if _has_many_errors(index.progress):
-            self._in_check.add(index)
-            self._tasks.start(f"counting the errors of {index.name}", self._count_errors(index, give_up))
+        if not _has_many_errors(index.progress):
+            return
+        if self._is_only_shard() and index.progress.fails_too_often(index.is_stale()):
+            give_up(index, index.progress)  # before a waiting query goes on, since it may run here as without shards
+            return
+        self._in_check.add(index)
+        self._tasks.start(f"counting the errors of {index.name}", self._count_errors(index, give_up))
+
+    def _is_only_shard(self) -> bool:
+        instance = self._instance
+        try:
+            return instance is not None and instance.shard.is_current and len(instance.shards.map.all_shards()) == 1
+        except PynoriError:
+            return False
 
     async def _count_errors(self, index: Index, give_up: GiveUp) -> None:
         """Add up the attempts of all shards, and again while one is behind or does not respond."""
