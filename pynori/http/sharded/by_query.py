@@ -3,6 +3,8 @@
 The operation belongs to one instance, which need not hold any of the documents. It reads the ids from the snapshots of
 one query, and gives each batch of them to the shards that hold them at that time. A shard that has moved has not
 begun with its ids, so they go to its successors, and no document is patched twice or missed.
+
+A patch with `order by` gives each batch whole to one shard, which runs the script on its documents in that order.
 """
 
 from __future__ import annotations
@@ -135,6 +137,11 @@ async def id_batches(query: ShardedQuery, size: int) -> AsyncIterator[list[str]]
             yield batch
 
 
+def _keeps_order(request: QueryRequest) -> bool:
+    """Return whether a script must run in the order of the results, since it may read what it has written before."""
+    return request.patches and bool(parsed(request).order_by)
+
+
 class _Run:
     """One operation, on the node that has it."""
 
@@ -206,9 +213,12 @@ class _Run:
         self._operation.check_killed()
         shard_map = self._shards.map
         by_shard: dict[int, list[str]] = {}
-        for id in ids:
-            if id not in done:
-                by_shard.setdefault(shard_map.shard_of(id).number, []).append(id)
+        if _keeps_order(self._request):
+            by_shard[shard_map.shard_of(ids[0]).number] = ids
+        else:
+            for id in ids:
+                if id not in done:
+                    by_shard.setdefault(shard_map.shard_of(id).number, []).append(id)
         wants_details = self._order.options.details
 
         async def process(shard: Shard, own_ids: list[str]) -> None:
@@ -236,7 +246,8 @@ class _Batches:
         database = opened.database
         work = by_query.deletion(database)
         if request.patches:
-            threads = self._server.query_threads
+            # What the threads prepare must be documents of this shard.
+            threads = None if _keeps_order(request) else self._server.query_threads
             work = by_query.patching(database, parsed(request), request.exact_parameters, threads, wants_details)
         self._jobs[token, opened.name] = job = Job(database.id)
         opened.shard.request_count += 1
