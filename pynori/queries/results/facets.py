@@ -8,18 +8,20 @@ numbers. No other documents are read.
 from __future__ import annotations
 
 import heapq
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from functools import partial
 from itertools import islice
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from pynori_core.base import let_go
 from pynori_core.plans import matches_by_value
 
 from pynori.errors import InvalidQuery, LimitExceeded
+from pynori.indexes.long_terms import LongTerm, may_be_cut, terms_with_text
 from pynori.limits import QUERY_FACET_VALUES_MAX, QUERY_FACETS_MAX, SHARD_MERGE_ROWS_MAX
 from pynori.queries import memory
 from pynori.queries.options import Options
@@ -54,8 +56,16 @@ EMPTY_TERM = "EMPTY_STRING"
 AGGREGATES = {"sum": "Sum", "avg": "Average", "average": "Average", "min": "Min", "max": "Max"}
 BUCKETS_STEP = 256  # terms whose matches are in memory at the same time
 
+
+class CutText(NamedTuple):
+    """A term whose text others may have too, because it is only the beginning of a string."""
+
+    text: str
+    position: int  # tells it from those others
+
+
 Load = Callable[[str], Mapping[str, Any] | None]  # a document by its id
-Term = tuple[str, int, Scalar]  # its text, its count, and itself
+Term = tuple[str, int, Scalar | CutText]  # its text, its count, and itself
 Numbers = tuple[int, float, float, float]  # the count, sum, minimum and maximum of a field's numbers
 NO_NUMBERS: Numbers = (0, 0.0, 0.0, 0.0)
 Find = Callable[[Path], "IndexField | None"]
@@ -340,13 +350,21 @@ class Facets:
         found = self._find(facet.path)
         counted = FirstTerms.for_page(facet.options)
         if found is not None and len(matches):
-            counted.add(self._snapshot.term_counts(found.number, matches, counted.add))
+            seen: Counter[str] = Counter()
+
+            def take(step: list[tuple[Scalar, int]]) -> None:
+                counted.add(_with_cut_texts(step, seen) if facet.aggregates else step)
+
+            take(self._snapshot.term_counts(found.number, matches, take))
         return result_of_terms(facet, counted, partial(self._numbers_of_terms, facet, found, matches))
 
-    def all_values(self, facet: Facet, matches: Matches) -> Iterator[tuple[Scalar, int, list[Numbers]]]:
-        """Yield every term of a facet, or the position of every range, with its count and its numbers."""
+    def all_values(self, facet: Facet, matches: Matches) -> Iterator[tuple[Scalar, int, list[Numbers], bytes | None]]:
+        """Yield every term of a facet, or the position of every range, with its count, its numbers and its key.
+
+        The key is that of a `LongTerm`, and empty for any other term.
+        """
         if facet.path is None:
-            yield from ((position, *value) for position, value in enumerate(self._of_ranges(facet, matches)))
+            yield from ((position, *value, b"") for position, value in enumerate(self._of_ranges(facet, matches)))
             return
         found = self._find(facet.path)
         if found is None or not len(matches):
@@ -357,9 +375,13 @@ class Facets:
             counts.extend(step[: SHARD_MERGE_ROWS_MAX + 1 - len(counts)])  # one too many, and the query is refused
 
         take(self._snapshot.term_counts(found.number, matches, take))
-        numbers = self._numbers_of_terms(facet, found, matches, [term for term, _ in counts])
-        for term, count in counts:
-            yield term, count, next(numbers) if facet.aggregates else []
+        whole_counts = [(term, count) for term, count in counts if not may_be_cut(term)]
+        numbers = self._numbers_of_terms(facet, found, matches, [term for term, _ in whole_counts])
+        for term, count in whole_counts:
+            yield term, count, next(numbers) if facet.aggregates else [], b""
+        for text in dict.fromkeys(term for term, _ in counts if may_be_cut(term)):
+            for key, entries in terms_with_text(self._snapshot, found.number, text, matches):
+                yield text, len(entries), self._numbers(facet, entries), key
 
     def _of_ranges(self, facet: Facet, matches: Matches) -> Iterator[tuple[int, list[Numbers]]]:
         for each in facet.ranges:
@@ -369,16 +391,35 @@ class Facets:
             yield len(matches), self._numbers(facet, matches)
 
     def _numbers_of_terms(
-        self, facet: Facet, found: IndexField | None, matches: Matches, terms: list[Scalar]
+        self, facet: Facet, found: IndexField | None, matches: Matches, terms: Sequence[Scalar | CutText]
     ) -> Iterator[list[Numbers]]:
+        long_terms: dict[str, list[LongTerm]] = {}
         for start in range(0, len(terms), BUCKETS_STEP):
             assert found is not None, "it has terms"
-            for bucket in matches_by_value(self._snapshot, found.number, terms[start : start + BUCKETS_STEP], matches):
-                yield self._numbers(facet, bucket)
+            step = terms[start : start + BUCKETS_STEP]
+            whole_terms = [term for term in step if not isinstance(term, CutText)]
+            buckets = iter(matches_by_value(self._snapshot, found.number, whole_terms, matches))
+            for term in step:
+                if not isinstance(term, CutText):
+                    yield self._numbers(facet, next(buckets))
+                    continue
+                if term.text not in long_terms:
+                    long_terms[term.text] = terms_with_text(self._snapshot, found.number, term.text, matches)
+                yield self._numbers(facet, long_terms[term.text][term.position].entries)
 
     def _numbers(self, facet: Facet, within: Matches) -> list[Numbers]:
         fields = [self._find(each.path) for each in facet.aggregates]
         return [NO_NUMBERS if found is None else self._snapshot.aggregate(within, found.number) for found in fields]
+
+
+def _with_cut_texts(counts: list[tuple[Scalar, int]], seen: Counter[str]) -> Iterator[tuple[Scalar | CutText, int]]:
+    """Yield counted terms, each long one with its position among those with its text. `seen` counts these texts."""
+    for term, count in counts:
+        if may_be_cut(term):
+            yield CutText(term, seen[term]), count
+            seen[term] += 1
+        else:
+            yield term, count
 
 
 def result_of_ranges(facet: Facet, counted: Iterable[tuple[int, list[Numbers]]]) -> dict[str, Any]:
@@ -389,7 +430,7 @@ def result_of_ranges(facet: Facet, counted: Iterable[tuple[int, list[Numbers]]])
 
 
 def result_of_terms(
-    facet: Facet, counted: FirstTerms, numbers_of: Callable[[list[Scalar]], Iterable[list[Numbers]]]
+    facet: Facet, counted: FirstTerms, numbers_of: Callable[[list[Scalar | CutText]], Iterable[list[Numbers]]]
 ) -> dict[str, Any]:
     """Return the result of a facet from its counted terms. `numbers_of` aggregates those of the page."""
     end = facet.options.end
@@ -437,12 +478,14 @@ def _result(
     }
 
 
-def term_text(term: Scalar) -> str:
+def term_text(term: Scalar | CutText) -> str:
     """The name that the answer gives a term."""
     if isinstance(term, str):
         return term or EMPTY_TERM
     if term is None:
         return NULL_TERM
+    if isinstance(term, CutText):
+        return term.text
     if isinstance(term, float) and term.is_integer() and abs(term) < 2**53:
         return str(int(term))
     return _value_text(term)
@@ -467,7 +510,7 @@ class FirstTerms:
     def for_page(cls, options: FacetOptions) -> FirstTerms:
         return cls(options.end + QUERY_FACET_VALUES_MAX if options.remaining else options.end, options.sort)
 
-    def add(self, counted: Iterable[tuple[Scalar, int]]) -> None:
+    def add(self, counted: Iterable[tuple[Scalar | CutText, int]]) -> None:
         for step in gil.in_steps((term_text(term), count, term) for term, count in counted):
             jobs.check()
             if memory.is_limited():

@@ -5,7 +5,7 @@ The first terms of a shard would not be enough, because a term may be among the 
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from typing import Any
@@ -14,11 +14,12 @@ import msgspec
 from pynori_core.index import IndexStore, terms_like
 
 from pynori.errors import NotSupportedInSharding
+from pynori.indexes.long_terms import check_keys
 from pynori.limits import SHARD_MERGE_ROWS_MAX
 from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.results import facets, suggestions
 from pynori.queries.results.by_terms import Answers, facet_reader, named_terms
-from pynori.queries.results.facets import Facet, FirstTerms, Load, Numbers
+from pynori.queries.results.facets import CutText, Facet, FirstTerms, Load, Numbers
 from pynori.queries.results.suggestions import Sort, Suggest
 from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Query, walk
@@ -34,6 +35,7 @@ class Tally(msgspec.Struct, array_like=True):
     count: int
     numbers: list[Numbers] = []  # for each of the facet's aggregates
     is_word: bool = False  # the term is the word for which suggestions are asked
+    key: bytes | None = b""  # as in `LongTerm`, and empty for a term that is not long
 
     def add(self, other: Tally) -> None:
         self.count += other.count
@@ -89,15 +91,22 @@ def _add_numbers(left: Numbers, right: Numbers) -> Numbers:
 
 def _add_up(tallies: Iterable[Tally], subject_count: int) -> list[list[Tally]]:
     """Return the tallies of each subject, with one for each term."""
-    subjects: list[dict[tuple[bool, Scalar], Tally]] = [{} for _ in range(subject_count)]
+    subjects: list[dict[Hashable, Tally]] = [{} for _ in range(subject_count)]
+    long_keys: dict[tuple[int, str], list[bytes | None]] = {}  # by subject and text
     for tally in jobs.checked(tallies):
-        known = subjects[tally.subject].setdefault(_identity(tally.term), tally)
+        identity = _identity(tally.term)
+        if tally.key != b"":
+            identity = (identity, tally.key)
+            long_keys.setdefault((tally.subject, str(tally.term)), []).append(tally.key)
+        known = subjects[tally.subject].setdefault(identity, tally)
         if known is not tally:
             known.add(tally)
+    for (_, text), keys in long_keys.items():
+        check_keys(text, keys)
     return [list(terms.values()) for terms in subjects]
 
 
-def _identity(term: Scalar) -> tuple[bool, Scalar]:
+def _identity(term: Scalar | CutText) -> Hashable:
     """Return a key that tells true from 1, as the index does."""
     return isinstance(term, bool), term
 
@@ -110,8 +119,8 @@ def _tally_facets(reading: IndexedQuery, asked: Sequence[Facet]) -> Iterator[Tal
     reader = facet_reader(reading)
     matches = reading.matcher.where(reading.plan.query.where)
     for subject, facet in enumerate(asked):
-        for term, count, numbers in reader.all_values(facet, matches):
-            yield Tally(subject, term, count, numbers)
+        for term, count, numbers, key in reader.all_values(facet, matches):
+            yield Tally(subject, term, count, numbers, key=key)
 
 
 def _merge_facets(asked: Sequence[Facet], tallies: Iterable[Tally]) -> Answers:
@@ -124,10 +133,15 @@ def _merge_facet(facet: Facet, tallies: list[Tally]) -> dict[str, Any]:
     if facet.path is None:
         return facets.result_of_ranges(facet, [(tally.count, tally.numbers) for tally in tallies])
     counted = FirstTerms.for_page(facet.options)
-    # A number and a string may have the same text. They come in the order of the index.
-    counted.add((tally.term, tally.count) for tally in tallies if not isinstance(tally.term, str))
-    counted.add((tally.term, tally.count) for tally in tallies if isinstance(tally.term, str))
-    numbers = {_identity(tally.term): tally.numbers for tally in tallies if tally.numbers}
+    # A number and a string may have the same text, and so may long strings. They come in the order of the index.
+    whole = [tally for tally in tallies if tally.key == b""]
+    counted.add((tally.term, tally.count) for tally in whole if not isinstance(tally.term, str))
+    counted.add((tally.term, tally.count) for tally in whole if isinstance(tally.term, str))
+    numbers = {_identity(tally.term): tally.numbers for tally in whole if tally.numbers}
+    long = sorted((tally for tally in tallies if tally.key != b""), key=lambda tally: tally.key or b"")
+    cut = {CutText(str(tally.term), position): tally for position, tally in enumerate(long)}
+    counted.add((term, tally.count) for term, tally in cut.items())
+    numbers.update((_identity(term), tally.numbers) for term, tally in cut.items())
     return facets.result_of_terms(facet, counted, lambda terms: (numbers[_identity(term)] for term in terms))
 
 

@@ -1,0 +1,88 @@
+"""Tells apart the terms of long strings that begin alike.
+
+The term of a string of more than 512 bytes is its beginning and a hash. The engine lists only the beginning, so several
+terms may have the same text, and that text finds none of them. The hash is in the sort key of an entry, though.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import count
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeGuard
+
+from pynori_core.index import Matches, sort_keys
+
+from pynori.errors import NotSupportedInSharding
+
+if TYPE_CHECKING:
+    from pynori_core.index import IndexSnapshot
+
+CUT_SIZE_BYTES_MIN: Final = 509  # a string is cut at 512 bytes, or before the character that has the 513th
+READ_STEP: Final = 1_024  # entries
+_COMPLEMENT: Final = bytes(range(255, -1, -1))  # turns a descending sort key into an ascending one
+
+
+class LongTerm(NamedTuple):
+    """One of the terms with some text."""
+
+    # It is the same in every index, and ascends as the terms do. None: the entries show no sort key with this term.
+    key: bytes | None
+    entries: Matches
+
+
+def may_be_cut(term: object) -> TypeGuard[str]:
+    return isinstance(term, str) and 4 * len(term) >= CUT_SIZE_BYTES_MIN and len(term.encode()) >= CUT_SIZE_BYTES_MIN
+
+
+def terms_with_text(snapshot: IndexSnapshot, field: int, text: str, within: Matches | None = None) -> list[LongTerm]:
+    """Return the terms with a text that some entries have, in the order of the index."""
+    candidates = snapshot.prefix(field, text, within=within)
+    first: list[int] = []  # the entries whose first term has the text
+    last: list[int] = []
+    has_inner = False
+    for start in range(0, len(candidates), READ_STEP):
+        entries = candidates[start : start + READ_STEP]
+        for entry, terms in zip(entries, snapshot.values(entries, field), strict=True):
+            if terms[0] == text:
+                first.append(entry)
+            if terms[-1] == text and len(terms) > 1:
+                last.append(entry)
+            has_inner |= text in terms[1:-1]
+    by_key: dict[bytes, list[int]] = {}
+    shared_size = len(text.encode())  # so many bytes are the same in all of these keys
+    for ids, is_descending in ((first, False), (last, True)):
+        for start in range(0, len(ids), READ_STEP):
+            entries = Matches.of(ids[start : start + READ_STEP])
+            for entry, key in zip(entries, sort_keys(snapshot, entries, (field, is_descending), True), strict=True):
+                by_key.setdefault(key[shared_size:].translate(_COMPLEMENT if is_descending else None), []).append(entry)
+    keys = sorted(by_key)
+    if not has_inner:
+        return [LongTerm(key, Matches.of(by_key[key])) for key in keys]
+    buckets = _entries_of_each_term(snapshot, field, text, candidates)
+    if len(buckets) == len(keys):
+        return list(map(LongTerm, keys, buckets))
+    return [LongTerm(None, bucket) for bucket in buckets]
+
+
+def _entries_of_each_term(snapshot: IndexSnapshot, field: int, text: str, within: Matches) -> list[Matches]:
+    """Return the entries of each term with a text. This is slow, since it walks these terms once for each of them."""
+
+    def entries_at(position: int) -> tuple[Matches, int]:
+        seen = count()
+        entries = snapshot.terms_matching(
+            field, lambda term: term == text and next(seen) == position, prefix=text, within=within
+        )
+        return entries, next(seen)
+
+    first, term_count = entries_at(0)
+    buckets = [first, *(entries_at(position)[0] for position in range(1, term_count))]
+    return [bucket for bucket in buckets if len(bucket)]
+
+
+def check_keys(text: str, keys: Sequence[bytes | None]) -> None:
+    """Raise NotSupportedInSharding unless the keys that all shards have for a text show which terms are the same."""
+    if None in keys and len(keys) > 1:
+        raise NotSupportedInSharding(
+            "a sharded database cannot tell apart strings that have the same first 512 bytes, if they occur only in "
+            f"arrays of three or more values. One begins with {text[:40]!r}. Index shorter values."
+        )
