@@ -23,6 +23,7 @@ from pynori.indexes.feeding import FeedResult, documents_of, each_document
 from pynori.indexes.group_parts import PartWriter
 from pynori.indexes.maps import MapInput, Maps
 from pynori.indexes.output import OutputWriter
+from pynori.indexes.part_rows import PartRows
 from pynori.indexes.progress import PROGRESS_KEY
 from pynori.indexes.reducers import Reducer
 from pynori.indexes.static_feeder import in_parts
@@ -62,6 +63,7 @@ class StaticReduceFeeder(GroupFeeder):
         self._definition = definition
         self._maps = maps
         self._reducer = reducer
+        self._part_rows = PartRows(reducer)
         self._output = output
         self.collections = maps.collections
         self.loaded_collections = maps.loaded_collections
@@ -135,15 +137,15 @@ class StaticReduceFeeder(GroupFeeder):
         """
         parts = PartWriter(writer)
         failed_count = result.failed
-        for group in groups.reduce(self._reducer.native_part or self._reducer.reduce):
+        reduced = groups.reduce(self._reducer.native_part or self._reducer.reduce)
+        for group, rows in self._part_rows.of_each(groups, reduced):
             row, error = None, group.error
             try:
                 row = None if group.result is None else self._reducer.complete(group.result)
             except PynoriError as failure:
                 error = str(failure)
             has_entries = self._group(writer, group, row, error, result)
-            rows = [group.result] if group.result is not None else []
-            parts.put(group.entry_id, group.key, groups.rows(group.key) if group.error else rows, has_entries)
+            parts.put(group.entry_id, group.key, rows, has_entries)
         parts.finish()
         result.failed = failed_count
 

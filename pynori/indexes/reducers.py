@@ -7,12 +7,12 @@ it holds.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Protocol
+from collections.abc import Callable, Collection, Sequence
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 import msgspec
 from pynori_core.base import EngineError
-from pynori_core.encoding import Document
+from pynori_core.encoding import Document, blittable_bytes
 from pynori_core.expressions import DynamicField, WithOptions
 from pynori_core.reduce import ProgramReduce, ProgramRows
 
@@ -30,6 +30,8 @@ from pynori.linq.reduces import INPUT, RESULTS_FIELD
 if TYPE_CHECKING:
     from pynori_core.expressions import Program
 
+TRIAL_INCREMENT: Final = 1_009  # large enough to change the integer average of a small group
+
 Jobs = Sequence[tuple[bytes, list[bytes]]]
 Result = tuple[dict[str, Any], bytes]  # the fields that the index takes, and the JSON that a query gives
 
@@ -44,6 +46,7 @@ class Reducer(Protocol):
     row_fields: tuple[str, ...]  # of what a native reduce gives; empty when that is not one plain result
     fans_out: bool  # a group may have several results
     native_part: ProgramReduce | None  # as `native`, but a group becomes a row that can be reduced again
+    takes_own_results: bool  # its text shows that a row of `native_part` can stand for the rows that it was made of
 
     def keys(self, rows: Sequence[bytes]) -> list[bytes | PynoriError]: ...
 
@@ -55,6 +58,14 @@ class Reducer(Protocol):
 
     def complete(self, part: bytes) -> bytes:
         """Return the result of a group from the row that `native_part` or `reduce` made. Raises PynoriError."""
+        ...
+
+    def try_each(self, groups: Sequence[list[bytes]]) -> list[bytes | None]:
+        """Return what the reduce makes of each list of rows, or None where it fails."""
+        ...
+
+    def with_other_numbers(self, row: bytes) -> bytes:
+        """Return a row for the same group, in which the numbers are different."""
         ...
 
     def entry(self, row: bytes) -> Result: ...
@@ -84,6 +95,11 @@ class LinqReducer:
         self.row_fields: tuple[str, ...] = () if self.fans_out or self._reduce.has_marks else self._reduce.fields
         self.native: ProgramReduce | None = ProgramReduce(self._reduce.partial, self._reduce.program)
         self.native_part: ProgramReduce | None = ProgramReduce(self._reduce.partial, self._reduce.partial)
+        are_plain = [
+            field.kind == "key" or (field.kind, field.source) == ("sum", field.name)
+            for field in self._reduce.aggregates
+        ]
+        self.takes_own_results = self.fans_out or (bool(are_plain) and all(are_plain))
 
     def rows(self, programs: Sequence[Program]) -> ProgramRows | None:
         return ProgramRows(programs, self._reduce.key_program, encode)
@@ -109,6 +125,19 @@ class LinqReducer:
             raise OperationFailed("a reduce must return one result for a group")
         return results[0]
 
+    def try_each(self, groups: Sequence[list[bytes]]) -> list[bytes | None]:
+        outcomes: list[bytes | None] = []
+        for rows in groups:
+            try:
+                results = self._reduce.program.documents(list(map(Document.from_bytes, rows)))
+                outcomes.append(b"".join(results))
+            except EngineError:
+                outcomes.append(None)
+        return outcomes
+
+    def with_other_numbers(self, row: bytes) -> bytes:
+        return blittable_bytes(_with_other_numbers(Document.from_bytes(row).to_json(), self._reduce.key_fields))
+
     def entry(self, row: bytes) -> Result:
         document = Document.from_bytes(row)
         return document.to_python(), document.to_json()
@@ -130,6 +159,7 @@ class ScriptReducer:
     native_part: ProgramReduce | None = None
     row_fields: tuple[str, ...] = ()
     fans_out = False
+    takes_own_results = False
 
     def __init__(self, definition: IndexDefinition, runner: ProgramRunner, realm: str = "") -> None:
         assert definition.reduce is not None
@@ -153,6 +183,12 @@ class ScriptReducer:
     def complete(self, part: bytes) -> bytes:
         return part
 
+    def try_each(self, groups: Sequence[list[bytes]]) -> list[bytes | None]:
+        return [result if isinstance(result, bytes) else None for result in self._reduce.reduce_batch(groups)]
+
+    def with_other_numbers(self, row: bytes) -> bytes:
+        return _with_other_numbers(row, ())  # a script gets the key of a group from its first row
+
     def entry(self, row: bytes) -> Result:
         fields = msgspec.json.decode(row)
         if created := [_created_field(field) for field in dynamic_fields(fields.get(DYNAMIC_FIELDS))]:
@@ -161,6 +197,23 @@ class ScriptReducer:
 
     def entries(self, row: bytes) -> list[Result]:
         return [self.entry(row)]
+
+
+def _with_other_numbers(json: bytes, kept_fields: Collection[str]) -> bytes:
+    """Return the JSON of a row in which each number is larger, except in some fields."""
+
+    def changed(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {name: changed(inner) for name, inner in value.items()}
+        if isinstance(value, list):
+            return list(map(changed, value))
+        return value + TRIAL_INCREMENT if type(value) in (int, float) else value
+
+    try:
+        fields = msgspec.json.decode(json)
+    except msgspec.DecodeError:  # a number is out of range
+        return json
+    return msgspec.json.encode(changed(fields) | {name: fields[name] for name in kept_fields if name in fields})
 
 
 def _created_field(field: EntryField) -> WithOptions:

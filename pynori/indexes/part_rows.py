@@ -1,0 +1,74 @@
+"""Chooses the rows that a shard keeps as its part of a group: one partial result, or the mapped rows.
+
+A reduce should take its own results as rows. An unsharded index needs that only for groups of more than
+UNDIVIDED_ROWS_MAX rows, so one that does not, such as `g.values.length`, is right there for smaller groups. The shard
+must then keep their mapped rows. To do that for every reduce would make each merge many times larger, so the shard
+tests whether the partial result can stand for the rows: alone, and beside one further row with other numbers.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from pynori.indexes.reducers import Reducer
+
+if TYPE_CHECKING:
+    from pynori_core.reduce import ReducedGroup, ReduceStore
+
+UNDIVIDED_ROWS_MAX: Final = 256  # the engine reduces so many rows of a group in one call
+UNTESTED_ROWS_MAX: Final = 2  # to keep so few rows costs less than the test
+GROUPS_STEP: Final = 32  # that are tested together
+
+
+class PartRows:
+    """Chooses the parts of the groups of one index."""
+
+    def __init__(self, reducer: Reducer) -> None:
+        self._reducer = reducer
+        self._large_groups: set[str] = set()  # their ids, so that their rows are not read for each change
+
+    def of_each(self, store: ReduceStore, groups: Iterable[ReducedGroup]) -> Iterator[tuple[ReducedGroup, list[bytes]]]:
+        """Yield each of some groups that were just reduced, with the rows of its part."""
+        waiting = iter(groups)
+        while step := list(islice(waiting, GROUPS_STEP)):
+            parts = [self._safe_rows(store, group) for group in step]
+            tested = [
+                (position, group.result)
+                for position, group in enumerate(step)
+                if group.result is not None and len(parts[position]) > UNTESTED_ROWS_MAX
+            ]
+            verdicts = self._can_replace([(result, parts[position]) for position, result in tested])
+            for (position, result), can_replace in zip(tested, verdicts, strict=True):
+                if can_replace:
+                    parts[position] = [result]
+            yield from zip(step, parts, strict=True)
+
+    def _safe_rows(self, store: ReduceStore, group: ReducedGroup) -> list[bytes]:
+        """Return the rows of a part that need no test."""
+        if group.error is not None:
+            return store.rows(group.key)
+        if group.result is None:
+            self._large_groups.discard(group.entry_id)
+            return []
+        if self._reducer.takes_own_results or group.entry_id in self._large_groups:
+            return [group.result]
+        rows = store.rows(group.key)
+        if len(rows) <= UNDIVIDED_ROWS_MAX:
+            return rows
+        self._large_groups.add(group.entry_id)
+        return [group.result]
+
+    def _can_replace(self, groups: Sequence[tuple[bytes, list[bytes]]]) -> list[bool]:
+        """Return for each partial result whether the reduce makes the same of it as of the rows that it was made of."""
+        trials: list[list[bytes]] = []
+        for result, rows in groups:
+            further = self._reducer.with_other_numbers(rows[0])
+            trials += [rows, [result], [*rows, further], [result, further]]
+        outcomes = self._reducer.try_each(trials) if trials else []
+        are_same = [
+            of_rows is not None and of_rows == of_result
+            for of_rows, of_result in zip(outcomes[::2], outcomes[1::2], strict=True)
+        ]
+        return [alone and beside for alone, beside in zip(are_same[::2], are_same[1::2], strict=True)]
