@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import closing
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from pynori_core.index import IndexStore
 
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder
 from pynori.indexes.feeders import maps_for
+from pynori.indexes.feeding import FeedResult
 from pynori.indexes.group_parts import Part
 from pynori.indexes.reduce_feeder import StaticReduceFeeder
 from pynori.indexes.reducers import make_reducer
@@ -20,10 +21,17 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
 
 
-def merge_parts(
-    definition: Definition, database: Database, parts: Iterable[Part]
-) -> tuple[IndexStore, frozenset[str] | None, int]:
-    """Return an index with the results of some groups, the fields that it can have, and its size in bytes. Blocks.
+class MergedGroups(NamedTuple):
+    """An index in memory. Its memory is freed when nothing refers to it."""
+
+    store: IndexStore
+    declared_fields: frozenset[str] | None
+    size_bytes: int
+    reduced: FeedResult  # how many groups there were, and which have failed
+
+
+def merge_parts(definition: Definition, database: Database, parts: Iterable[Part]) -> MergedGroups:
+    """Return an index with the results of some groups. Blocks.
 
     A group whose reduce fails has no result, as in an unsharded database.
     """
@@ -34,10 +42,10 @@ def merge_parts(
         keyed_rows = ((key, row) for key, rows in parts for row in rows)
         for number, keyed_row in enumerate(keyed_rows):
             feeder.put_rows(f"{number:08x}", [keyed_row])
-        feeder.finish(writer, documents)
+        reduced = feeder.finish(writer, documents)
         writer.merge()
         size_bytes = writer.changed_bytes
-    return store, feeder.declared_fields, size_bytes
+    return MergedGroups(store, feeder.declared_fields, size_bytes, reduced)
 
 
 def _make_feeder(definition: Definition, database: Database) -> AutoReduceFeeder | StaticReduceFeeder:

@@ -31,11 +31,12 @@ from pynori.indexes.feeders import has_output
 from pynori.indexes.feeding import HILO, Feeder
 from pynori.indexes.fields import FieldOptions
 from pynori.indexes.output import OutputPermit
-from pynori.indexes.progress import IndexingError, IndexProgress, read_errors, write_errors
+from pynori.indexes.progress import IndexingError, IndexProgress, read_errors, with_errors, write_errors
 from pynori.indexes.references import References
 from pynori.indexes.settings import WorkSettings
 from pynori.indexes.tables import Definition
 from pynori.runtime import log
+from pynori.runtime.clock import wire_time
 from pynori.runtime.weak_set import SharedWeakSet
 from pynori.text.filters import lower
 
@@ -143,6 +144,7 @@ class Index:
         # still to be found.
         self.values_seen = -1
         self.errors: list[IndexingError] = []
+        self.merge_errors: list[IndexingError] = []  # of groups that failed with the parts of all shards; not stored
         if store is not None:
             with store.read() as snapshot:
                 self.progress = IndexProgress.read(snapshot)
@@ -449,8 +451,16 @@ class Index:
         """Forget the errors of documents."""
         store = self.store
         self.errors = []
+        self.merge_errors = []
         if store is not None:
             await asyncio.get_running_loop().run_in_executor(None, _clear_errors, store)
+
+    def note_merge_errors(self, messages: list[str]) -> None:
+        """List why some groups of a sharded database have no result. Each merge finds that again, so none repeats."""
+        known = {error.error for error in (*self.errors, *self.merge_errors)}
+        now = wire_time(self._clock.now())
+        new = [IndexingError(now, "", "Reduce", message) for message in messages if message not in known]
+        self.merge_errors = with_errors(self.merge_errors, new)
 
     def take(self, outcome: BatchOutcome) -> None:
         """Take over the results of a batch."""

@@ -6,12 +6,13 @@ behind its last commit. The thread of a batch changes a copy; readers see that o
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from pynori import limits
+from pynori.errors import OperationFailed
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -87,6 +88,35 @@ class IndexProgress(msgspec.Struct):
             if errors * 100 > attempts * limits.INDEX_FAILED_PERCENT_MAX:
                 return True
         return False
+
+    def describe_failures(self) -> str:
+        """Return why an index with these counts stops."""
+        failed = f"{self.map_errors} of {self.map_attempts} documents"
+        if self.reduce_errors:
+            failed += f" and {self.reduce_errors} of {self.reduce_attempts} groups"
+        return f"{failed} could not be indexed, more than {limits.INDEX_FAILED_PERCENT_MAX} %"
+
+
+def check_shards(index_name: str, maps: Sequence[Sequence[int]], groups: Sequence[int] = (0, 0)) -> None:
+    """Fail a query if an unsharded index would have stopped. The shards, none of which is stale, stop only later.
+
+    maps: for each shard, the number of documents that it has tried and of those that have failed. groups: the same for
+    the merged groups. Raises OperationFailed.
+    """
+    error_count = sum(errors for _, errors in maps)
+    if not error_count and not groups[1]:
+        return
+    counts = IndexProgress(
+        map_attempts=sum(attempts for attempts, _ in maps),
+        map_errors=error_count,
+        reduce_attempts=groups[0],
+        reduce_errors=groups[1],
+    )
+    if counts.fails_too_often(is_behind=False):
+        raise OperationFailed(
+            f"Index '{index_name}' is in error state and cannot be queried: {counts.describe_failures()}. "
+            "See the errors of the index."
+        )
 
 
 def read_errors(snapshot: IndexSnapshot) -> list[IndexingError]:

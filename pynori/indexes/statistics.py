@@ -77,7 +77,7 @@ def full(index: Index, database: Database) -> dict[str, Any]:
         "CreatedTimestamp": index.created,
         "Status": index.status,
         "EntriesCount": entries,
-        "ErrorsCount": len(index.errors),
+        "ErrorsCount": len(index.errors) + len(index.merge_errors),
         "IsInvalidIndex": done.failure is not None or index.broken is not None,
         "IsTestIndex": False,
         "IgnoredSettings": [] if output is None else passed_over(output.configuration),
@@ -103,7 +103,7 @@ def errors(index: Index) -> dict[str, Any]:
     """The documents that could not be indexed, the oldest error first."""
     shown = [
         {"Timestamp": each.timestamp, "Document": each.document, "Action": each.action, "Error": each.error}
-        for each in index.errors
+        for each in (*index.errors, *index.merge_errors)
     ]
     if index.broken is not None:
         shown.append({"Timestamp": index.created, "Document": "", "Action": "Critical", "Error": index.broken})

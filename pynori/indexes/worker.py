@@ -384,8 +384,5 @@ def _within_budget(index: Index, changed_bytes_max: int) -> WorkSettings:
 
 
 def _too_many(progress: IndexProgress, errors: list[IndexingError]) -> str:
-    mapped = f"{progress.map_errors} of {progress.map_attempts} documents"
-    if progress.reduce_errors:
-        mapped += f" and {progress.reduce_errors} of {progress.reduce_attempts} groups"
     last = errors[-1].error if errors else "unknown"
-    return f"{mapped} could not be indexed, more than {limits.INDEX_FAILED_PERCENT_MAX} %. The last error: {last}"
+    return f"{progress.describe_failures()}. The last error: {last}"

@@ -156,6 +156,11 @@ class PlannedQuery:
         """Whether results come from a reduce, and stand for no documents."""
         return self._index is not None and self._index.is_reduced
 
+    @property
+    def map_counts(self) -> tuple[int, int]:
+        """As `OpenIndex.map_counts`, and zeros without an index."""
+        return (0, 0) if self._index is None else self._index.map_counts
+
     def begin(self, stages: Stages = WHOLE_QUERY) -> Execution:
         """Open the snapshots and find the matches. This blocks. The caller must close the execution."""
         # The index comes first, so that the snapshot of the documents has all that the index has seen.

@@ -25,6 +25,7 @@ from pynori.rql.ast import Query, SourceKind
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding import partial_results
+from pynori.server.sharding.merged_queries import ERRORS_CALL
 
 
 def handles(orchestrator: Orchestrator, query: QueryRequest) -> bool:
@@ -69,8 +70,13 @@ def is_map_reduce(orchestrator: Orchestrator, index_name: str) -> bool | None:
 
 
 def register(server: Server) -> None:
-    """Add the call that the merging shard makes on the others."""
+    """Add the calls that the merging shard makes on the others."""
     server.sharding.calls.register(partial_results.CALL, partial(_serve_partial_result, server))
+    server.sharding.calls.register(ERRORS_CALL, _note_merge_errors)
+
+
+def _note_merge_errors(opened: OpenDatabase, index_name: str, messages: list[str]) -> None:
+    opened.indexes.find(index_name).note_merge_errors(messages)
 
 
 def _serve_partial_result(server: Server, opened: OpenDatabase, json: bytes) -> Any:

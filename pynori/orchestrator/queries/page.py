@@ -15,6 +15,7 @@ import msgspec
 
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.errors import IndexDoesNotExist
+from pynori.indexes.progress import check_shards
 from pynori.orchestrator.queries.cursors import Cursor, Match, Merge
 from pynori.orchestrator.shards import Shards, together
 from pynori.queries.plan.planner import Access, Plan
@@ -86,10 +87,12 @@ class ShardedQuery:
                 await self.aclose()
                 await self.shards.call(self._map.all_shards()[0], INDEX_CALL, encode_request(self.request))
                 await self._open_parts(NewIndex.FOLLOW, None)
+            self.facts = self._first_facts()
+            if not self.facts.is_stale:
+                check_shards(self.facts.index_name, [cursor.opening.maps for cursor in self.cursors])
         except BaseException:
             await self.aclose()
             raise
-        self.facts = self._first_facts()
 
     async def _open_parts(self, new_index: NewIndex, open_quickly: OpenQuickly | None) -> None:
         """Open the parts, and again for as long as they turn out to need further totals."""

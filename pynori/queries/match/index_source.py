@@ -60,6 +60,12 @@ class OpenIndex:
             return snapshot.txn_id
 
     @property
+    def map_counts(self) -> tuple[int, int]:
+        """How many documents it has tried to index, and how many of them have failed."""
+        progress = self._index.latest.progress
+        return progress.map_attempts, progress.map_errors
+
+    @property
     def store(self) -> IndexStore | None:
         return self._index.store
 

@@ -78,6 +78,7 @@ class Opening(NamedTuple):
     series_names: list[str] | None
     shares: Shares
     batch: Batch
+    maps: Sequence[int]  # as `OpenIndex.map_counts`
 
 
 class Members(NamedTuple):
@@ -176,6 +177,7 @@ class Part:
             facts.more.get("TimeSeriesFields"),
             self._totals.shares,
             Batch(keys, execution.has_more, outcomes),
+            self.planned.map_counts,
         )
         if self._is_eager and len(outcomes) == len(keys) and (len(keys) == self._depth or not execution.has_more):
             execution.close()

@@ -212,7 +212,8 @@ class _Run:
             keys = list(accumulate(keys, max))  # as in `PartExecution.next_keys`
         etag = result_etag(seed, snapshot.txn_id, request.text, request.start, request.page_size, self._parameters)
         # Each match gives a result, so the page can never need more of them.
-        opening = Opening(total, is_stale, index.name, etag, False, None, compiled.shares, Batch(keys, False, []))
+        batch = Batch(keys, False, [])
+        opening = Opening(total, is_stale, index.name, etag, False, None, compiled.shares, batch, open_index.map_counts)
         self._matched.append((database, entries, compiled.selection, opening))
         return True
 

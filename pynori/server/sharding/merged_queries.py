@@ -7,7 +7,7 @@ for as long as the indexes of the shards do not change.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator
-from contextlib import asynccontextmanager, closing
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
@@ -20,14 +20,15 @@ from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.documents.script_extensions import ANSWERS
-from pynori.errors import LimitExceeded, ShardMoved
+from pynori.errors import LimitExceeded, PynoriError, ShardMoved
 from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.feeders import content_digest
-from pynori.indexes.group_merge import merge_parts
+from pynori.indexes.group_merge import MergedGroups, merge_parts
 from pynori.indexes.group_parts import Part, auto_parts
 from pynori.indexes.index import Index
+from pynori.indexes.progress import check_shards
 from pynori.indexes.tables import Definition, definition_from_json
-from pynori.orchestrator.shards import Shards, together
+from pynori.orchestrator.shards import Instance, Shards, together
 from pynori.queries.match.found import Found
 from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.indexed import IndexedQuery
@@ -50,6 +51,7 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.partial_results import CALL, Host, Question, Source, plan_of
 
+ERRORS_CALL: Final = "merge errors"
 KEPT_INDEX_SIZE_BYTES_MIN: Final = limits.MIB  # with which even the smallest merged index counts in the cache
 
 
@@ -58,8 +60,7 @@ class _Merged:
     """An index of merged groups. Its memory is freed when neither the cache nor a query has it."""
 
     versions: tuple[str, ...]  # of the shards' indexes
-    store: IndexStore
-    declared_fields: frozenset[str] | None
+    groups: MergedGroups
 
 
 _kept = LruCache[Hashable, _Merged](limits.SHARD_MERGE_CACHE_SIZE_BYTES)
@@ -168,6 +169,7 @@ class Merge:
                 if not question.wants_all_groups and any(source.needs_all_groups for source in sources):
                     question.wants_all_groups = True
                     continue
+                _check_errors(sources)
                 if definition.is_map_reduce:
                     merged = await self._merge_groups(definition, sources, streams)
                     return self._index(definition, sources, merged.store, merged.declared_fields), None
@@ -215,7 +217,7 @@ class Merge:
             return definition_from_json(sources[0].definition)
         return None if self._plan.requirements is None else to_build(self._plan.requirements, ())
 
-    async def _merge_groups(self, definition: Definition, sources: list[Source], streams: list[Items]) -> _Merged:
+    async def _merge_groups(self, definition: Definition, sources: list[Source], streams: list[Items]) -> MergedGroups:
         condition = None if self._question.wants_all_groups else key_condition(self._plan.query, definition)
         nodes = () if condition is None else walk(condition)
         parameters = [self._values.of(node) for node in nodes if isinstance(node, Parameter)]
@@ -229,10 +231,21 @@ class Merge:
             else:
                 parts = _decode(batches, Part)
             merge = partial(merge_parts, definition, self._opened.database, parts)
-            store, declared_fields, size_bytes = await self._in_thread(merge)
-            merged = _Merged(versions, store, declared_fields)
-            _kept.put(key, merged, max(size_bytes, KEPT_INDEX_SIZE_BYTES_MIN))
-        return merged
+            merged = _Merged(versions, await self._in_thread(merge))
+            await self._report_errors(sources[0].name, [message for *_, message in merged.groups.reduced.errors])
+            _kept.put(key, merged, max(merged.groups.size_bytes, KEPT_INDEX_SIZE_BYTES_MIN))
+        if condition is None:  # only then is it known how large a share of all groups fails
+            _check_errors(sources, (merged.groups.reduced.documents, merged.groups.reduced.failed))
+        return merged.groups
+
+    async def _report_errors(self, index_name: str, messages: list[str]) -> None:
+        """Have the first shard list the errors of a merge, whichever node has merged and whichever is asked later."""
+        if not messages:
+            return
+        shard = self._shards.map.all_shards()[0]
+        for node in filter(self._shards.network.is_reachable, shard.members):
+            with suppress(PynoriError):  # a Member that is down must not fail the query
+                await self._shards.network.send(Instance.of(shard, node), ERRORS_CALL, (index_name, messages))
 
     def _index(
         self, definition: Definition, sources: list[Source], store: IndexStore, fields: frozenset[str] | None
@@ -242,6 +255,11 @@ class Merge:
         if (own := self._opened.indexes.get(definition.name)) is not None:
             index.settings = own.settings
         return MergedIndex(index, sources)
+
+
+def _check_errors(sources: list[Source], groups: tuple[int, int] = (0, 0)) -> None:
+    if not any(source.is_stale for source in sources):
+        check_shards(sources[0].name, [source.maps for source in sources], groups)
 
 
 @asynccontextmanager

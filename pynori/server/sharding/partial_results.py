@@ -75,6 +75,7 @@ class Source(msgspec.Struct, array_like=True):
     last_etag: int  # of the documents
     is_stale: bool
     needs_all_groups: bool  # only they show whether a range of times compares strings as text
+    maps: tuple[int, int]  # as `OpenIndex.map_counts`
 
 
 async def plan_of(request: QueryRequest, values: Values) -> Plan:
@@ -100,6 +101,7 @@ async def serve(server: Host, opened: OpenDatabase, question: Question, values: 
         opened.database.last_etag,
         index.was_stale,
         definition.is_map_reduce and _has_strings_for_times(index, query_plan, values),
+        index.map_counts,
     )
     batches = _batches(_rows(server, opened, query_plan, values, index, question, source))
     return Streamed(source, _from_threads(server, Job(opened.database.id), batches))
