@@ -10,6 +10,7 @@ A pre-vote is ignored while the leader's *node* is heard, so a node with a bad l
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 
 from pynori_core.base import EngineError
 from pynori_core.shards import Group, Peer
@@ -37,6 +38,24 @@ _STEPS_UNASKED_MAX = 8  # a search for a leader gives up after this many steps i
 _STEPS_PER_TURN_MAX = 64  # so that frames leave, and other work goes on, while many groups elect
 
 
+@dataclass(frozen=True, slots=True)
+class _Campaign:
+    """A core that waits for responses.
+
+    The core reads the group's log as it is now, but has noted where that ended and how far it was committed. It must
+    not go on after a leader has changed either, and only a copy of the last index and term can show that.
+    """
+
+    raft: RaftState
+    last_id: tuple[int, int]  # index and term of the group's last entry at the core's last step
+
+    def is_current(self, group: Group) -> bool:
+        """Return whether the group is still as the core knows it."""
+        raft = self.raft
+        known = (raft.term, raft.vote, self.last_id, raft.log.committed, raft.tracker.membership)
+        return known == (group.term, group.vote, (group.last, group.last_term), group.commit, group.membership)
+
+
 class Elections:
     def __init__(
         self,
@@ -52,7 +71,7 @@ class Elections:
         self._snapshots = snapshots
         self._asked: dict[int, tuple[int, float]] = {}  # by shard: who cannot find the leader, and since when
         self._options = Options(node.id, lambda bound: 0, pre_vote=True)
-        self._campaigns: dict[int, RaftState] = {}
+        self._campaigns: dict[int, _Campaign] = {}
         self._is_scheduled = False
         self.on_unfounded: Callable[[int], object] = lambda shard: None
         node.on_search = self._search_soon
@@ -185,13 +204,11 @@ class Elections:
         return node.loop.time() - leader.heard_at < node.election_s / 2
 
     def _take_response(self, group: Group, message: Message) -> None:
-        raft = self._campaigns.get(group.shard)
-        # A leader that has shown itself meanwhile may have changed the log.
-        if raft is None or group.leader is not None or group.is_leader or not self._may_stand(group):
+        campaign = self._campaigns.get(group.shard)
+        if campaign is None or group.leader is not None or group.is_leader or not self._may_stand(group):
             return
-        known = (raft.term, raft.vote, raft.log.last_id(), raft.tracker.membership)
-        if known == (group.term, group.vote, (group.last, group.last_term), group.membership):
-            self._run(group, raft, message)
+        if campaign.is_current(group):
+            self._run(group, campaign.raft, message)
 
     def take_order(self, group: Group, peer: Peer, term: int) -> bool:
         """Campaign at once because the leader is handing over. Return whether this node does so."""
@@ -228,9 +245,9 @@ class Elections:
             node.counters["elections"] += 1
             self._roles.lead(group)
         elif raft.role != Role.FOLLOWER:
-            self._campaigns[shard] = raft
+            self._campaigns[shard] = _Campaign(raft, (group.last, group.last_term))
             self._roles.forget_leader(group)
-        elif self._campaigns.get(shard) is raft:
+        elif shard in self._campaigns and self._campaigns[shard].raft is raft:
             del self._campaigns[shard]
         if promises := [outgoing_message for outgoing_message in outgoing if outgoing_message.kind in _PROMISES]:
             self._engine.after_sync(lambda: self._send(group, promises))
@@ -264,7 +281,7 @@ class Elections:
         own = self._campaigns.get(group.shard)
         if (
             own is not None
-            and own.role == Role.PRE_CANDIDATE
+            and own.raft.role == Role.PRE_CANDIDATE
             and self._node.rank(group, rival) < self._node.rank(group)
         ):
             del self._campaigns[group.shard]

@@ -91,6 +91,10 @@ ELECTIONS = {
         "elections", "if raft.log.committed > group.commit:", "if False:",
         "test_a_rejected_candidate_learns_what_is_committed",
     ),
+    "a campaign outlasts a change of the log": host(
+        "elections", "raft.vote, self.last_id,", "raft.vote, raft.log.last_id(),",
+        "test_a_campaign_ends_when_a_leader_extends_the_log",
+    ),
 }  # fmt: skip
 
 REPLICATION = {

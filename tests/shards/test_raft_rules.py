@@ -148,6 +148,21 @@ def test_a_rejected_candidate_learns_what_is_committed() -> None:
     assert stage.group.is_leader
 
 
+def test_a_campaign_ends_when_a_leader_extends_the_log() -> None:
+    """Node 2 sends an entry and resigns while node 1 waits for pre-votes. Those are for the shorter log."""
+    stage = Stage()
+    stage.send(2, append(1, empty_entries([1])))
+    resignation = control(Hint(0, 1, 0))
+    assert ballots_in(stage.send(2, resignation) + stage.campaign(), MessageKind.PRE_VOTE)
+    stage.send(2, append(1, empty_entries([1]), previous=(1, 1)) + resignation)
+    stage.send(3, ballot(MessageKind.PRE_VOTE_RESPONSE, 3, 2))
+    stage.send(3, ballot(MessageKind.VOTE_RESPONSE, 3, 2))
+    assert (stage.group.term, stage.group.is_leader) == (1, False)
+    stage.wait(1)
+    stage.elect()
+    assert stage.terms() == [1, 1, 2]
+
+
 # ---------------------------------------------------------------- a follower's log
 
 
