@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness, Sight
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as dt
@@ -43,9 +44,9 @@ def group(members: str, promotables: str = "", rehabs: str = "", factor: int = 0
 
 def node(
     silent_s: float = 0.1, state: str = OPEN, vector: str = "", before: str | None = None, stale: int = 0,
-    since_s: float = 1_000, stamp: int = 0, sight: Sight | None = None,
+    since_s: float = 1_000, stamp: int = 0, sight: Sight | None = None, name: str = "db",
 ) -> NodeHealth:  # fmt: skip
-    """Return what the leader knows of a node that has sent three reports about the database `db`.
+    """Return what the leader knows of a node that has sent three reports about the database `name`.
 
     The first report came `since_s` ago, and the last `silent_s` ago. The last one has the change vector `vector`,
     and the earlier ones `before` if that is given. `stale` counts stale indexes, and `sight` is what gossip says of
@@ -56,7 +57,7 @@ def node(
     for number, text in enumerate((before or vector, before or vector, vector)):
         report = InstanceReport("g", state, reason, text, 0, stamp, stale)
         at_ms = NOW - (silent_s if number else since_s) * 1_000
-        health.take(NodeReport("", not number, 0, 0, {"db": report}, []), at_ms)
+        health.take(NodeReport("", not number, 0, 0, {name: report}, []), at_ms)
     health.sight = sight
     return health
 
@@ -210,6 +211,8 @@ def test_situations(topology: dt.Topology, nodes: dict[str, NodeHealth], kinds: 
 
 AWAY = node(silent_s=901)
 RETIRED_B = group("AC", "", "B", factor=2, dynamic=True, PromotablesStatus={"B": dt.RETIRED})
+SURPLUS_C = group("AB", "C", factor=2, dynamic=True)
+LEAVING_C = dt.leave(SURPLUS_C, "C", keeps_files=False, shrinks=False)
 # These situations concern groups whose instances are replaced or moved.
 DYNAMIC: list[tuple[str, dt.Topology, dict[str, NodeHealth], str, str]] = [
     ("not long enough", group("A", "", "B", dynamic=True, PromotablesStatus={"B": "NotResponding"}),
@@ -223,8 +226,19 @@ DYNAMIC: list[tuple[str, dt.Topology, dict[str, NodeHealth], str, str]] = [
      {"A": node(), "B": AWAY, "C": LATE, "D": node()}, "", "A/C/B"),
     ("the first one back ends the other's start", group("A", "C", "B", factor=2, dynamic=True),
      {"A": node(vector=A3), "B": node(vector=A3), "C": node()}, "Promote B, Retire C", "AB/C/"),
-    ("a new one that is silent goes at once", group("AB", "C", factor=2, dynamic=True),
-     {"A": node(), "B": node(), "C": LATE}, "Delete C", "AB//"),
+    ("a new one that is silent is only retired", SURPLUS_C,
+     {"A": node(), "B": node(), "C": LATE}, "Retire C", "AB/C/"),
+    ("a new one that cannot be read is only retired", SURPLUS_C,
+     {"A": node(), "B": node(), "C": node(state=FAILED)}, "Retire C", "AB/C/"),
+    ("a new one with a full disk is only retired", SURPLUS_C,
+     {"A": node(), "B": node(), "C": node(state=FULL)}, "Retire C", "AB/C/"),
+    ("a retired new one that is away stays", LEAVING_C, {"A": node(), "B": node(), "C": AWAY}, "", "AB/C/"),
+    ("a retired new one that cannot be read stays", LEAVING_C,
+     {"A": node(), "B": node(), "C": node(state=FAILED)}, "", "AB/C/"),
+    ("a retired new one has not handed over", LEAVING_C,
+     {"A": node(), "B": node(), "C": node(vector="C:1-c")}, "", "AB/C/"),
+    ("a retired new one has handed over", LEAVING_C,
+     {"A": node(vector="C:1-c"), "B": node(), "C": node(vector="C:1-c")}, "Delete C", "AB//"),
     ("the source of a move is needed again", group("A", "", "B", factor=2, PromotablesStatus={"B": dt.RETIRED}),
      {"A": node(), "B": node()}, "Recall B", "A//B"),
     ("one too many is retired", group("ACB", factor=2, dynamic=True),
@@ -300,6 +314,9 @@ def test_any_reports(seed: int) -> None:
             change = decided(topology, nodes)
             if change is None:
                 break
+            for tag in set(dt.instances(topology)) - set(dt.instances(change.topology)):
+                assert dt.is_retired(topology, tag), "an instance was deleted while it took writes"
+                assert NOW - nodes[tag].seen_ms <= limits.REPORT_FRESH_MS, "a silent instance was deleted"
             topology = change.topology
             assert topology["Members"], "a group without a Member"
             assert len(set(dt.instances(topology))) == len(dt.instances(topology))
@@ -356,3 +373,13 @@ def test_a_dead_surplus_does_not_stand_in_for_a_lost_member() -> None:
     lost = node(silent_s=1_000)
     change = decided(topology, {"A": node(), "B": lost, "C": lost, "D": node()})
     assert change is not None and "D" in change.topology["Promotables"]
+
+
+def test_beside_older_nodes_a_surplus_promotable_becomes_a_member_first() -> None:
+    """A node of version 0.2.0 takes no notice of the retirement of a Promotable, and would go on accepting writes."""
+    nodes = {"A": node(vector=A3), "B": node(vector=A3), "C": node()}
+    [waiting] = decide({"db": SURPLUS_C}, nodes, NOW, PERIODS, can_retire_promotables=False)
+    assert shape(waiting.topology) == "AB/C/" and not dt.is_retired(waiting.topology, "C")
+    nodes["C"] = node(vector=A3)
+    [complete] = decide({"db": waiting.topology}, nodes, NOW, PERIODS, can_retire_promotables=False)
+    assert shape(complete.topology) == "AB//C" and dt.is_retired(complete.topology, "C")

@@ -4,15 +4,15 @@ It is the field `Topology` of a database's record. The instances of a database a
 
 - A *Member* has everything, serves clients, and sends what it has to the others. Clients prefer Members in their order.
 - A *Promotable* is new and has yet to get everything. A *Rehab* is a Member that has fallen. One Member, the mentor,
-  feeds each of them. They serve no clients and run no tasks, and become the last Member when they have everything. When
-  all Members are gone, only a Rehab may be called back.
+  feeds each of them. They run no tasks, and become the last Member when they have everything. Clients are not sent to
+  them, but a client that comes anyway is served. When all Members are gone, only a Rehab may be called back.
 - A *retired* instance is about to go: it refuses requests, and only sends what it has. A *drained* Rehab is fed and
   sends, and stays a Rehab.
 
 Four fields exist only while they are in use. `Moves` has, by the tag of an instance, that of the Promotable which is
 to replace it. `PausedReplication` lists the nodes whose links are paused, or ALL_NODES. `Leaving` has, by the tag
-of a retired instance that an operator removes, how it is to go: {KeepsFiles, Shrinks}. `Silent` lists the Members whose
-tasks other Members run, because their nodes have stopped responding.
+of a surplus Promotable or a retired instance that an operator removes, how it is to go: {KeepsFiles, Shrinks}. `Silent`
+lists the Members whose tasks other Members run, because their nodes have stopped responding.
 
 `Stamp.Index`, the raft index of the last change, tells which of two topologies of a group is the newer one.
 

@@ -13,8 +13,8 @@ group at a time:
    A Promotable must also have what the other Members that respond had.
 5. A group with DynamicNodesDistribution may move. When a node was not heard of for the replacement period, another node
    takes its place. When there are enough Members again, one too many goes in two steps: first it is retired, which
-   means that it only sends; and when all Members have what it had, its instance is deleted.
-
+   means that it only sends; and when all Members have what it had, its instance is deleted. A Promotable that is no
+   longer needed is retired too, and deleted as in rule 8.
 6. A node may live although its reports do not come: another node or the leader has had an answer from it since, and
    lately. Then the leader's link is broken, and clients may well reach the node. Rules 1 to 3 do not take such a node
    to be silent. That holds for as long as the replacement period, or the rehab period if that is longer, since its disk
@@ -28,6 +28,9 @@ group at a time:
 
 When other nodes take a node to have failed, that does not shorten its period: the periods are how long a restart may
 take. The reason of a later decision tells what the others have said.
+
+Every instance accepts writes until it is retired, whatever its role. So an instance is deleted only on the strength of
+a report that it has made since it was retired. One that is silent or cannot be read stays until an operator removes it.
 
 A group never loses its last Member. A leader always hears itself, so one without followers could decide. But it stops
 to lead before any period has passed, and what it has proposed holds only in its term.
@@ -92,15 +95,21 @@ class Change:
 
 
 def decide(
-    topologies: Mapping[str, Topology], nodes: Mapping[str, NodeHealth], now_ms: float, periods: Periods
+    topologies: Mapping[str, Topology],
+    nodes: Mapping[str, NodeHealth],
+    now_ms: float,
+    periods: Periods,
+    can_retire_promotables: bool = True,
 ) -> list[Change]:
     """Return the changes that are due now.
 
     `topologies` holds the databases that are not disabled, by lower-case name, and `nodes` all nodes, by tag.
+    Nodes of version 0.2.0 ignore the retirement of a Promotable. Beside them `can_retire_promotables` must be false,
+    and a surplus Promotable is retired only after it has become a Member.
     """
     changes = []
     for name, topology in topologies.items():
-        group = _Group(name, topology, nodes, now_ms, periods, topologies)
+        group = _Group(name, topology, nodes, now_ms, periods, topologies, can_retire_promotables)
         group.run()
         if group.change.decisions:
             changes.append(group.change)
@@ -135,7 +144,7 @@ class _Group:
 
     def __init__(
         self, name: str, topology: Topology, nodes: Mapping[str, NodeHealth], now_ms: float, periods: Periods,
-        topologies: Mapping[str, Topology],
+        topologies: Mapping[str, Topology], can_retire_promotables: bool,
     ) -> None:  # fmt: skip
         self.name = name
         self.topology = topology
@@ -143,6 +152,7 @@ class _Group:
         self.now_ms = now_ms
         self.periods = periods
         self.topologies = topologies
+        self.can_retire_promotables = can_retire_promotables
         self.change = Change(name, topology["Stamp"]["Index"], topology)
 
     def run(self) -> None:
@@ -392,16 +402,11 @@ class _Group:
         if len(fresh) > factor:
             self.done(groups.retire(self.topology, fresh[-1]), "Retire", fresh[-1], "there are enough members")
         elif len(fresh) == factor and self.topology["Promotables"] and not groups.leaving(self.topology):
-            self.drop_a_promotable(self.topology["Promotables"][-1])
+            self.retire_a_promotable(self.topology["Promotables"][-1])
 
-    def drop_a_promotable(self, tag: str) -> None:
-        """Remove a Promotable that is no longer needed.
-
-        If it is reachable, it first hands over what clients wrote to it.
-        """
-        if self.silent_ms(tag) > limits.REPORT_FRESH_MS or self.loss(tag) is not None:
-            self.delete(tag, "there are enough members")
-        else:
+    def retire_a_promotable(self, tag: str) -> None:
+        """Have a Promotable that is no longer needed hand over what clients wrote to it."""
+        if self.can_retire_promotables:
             retired = groups.leave(self.topology, tag, keeps_files=False, shrinks=False)
             self.done(retired, "Retire", tag, "there are enough members")
 
@@ -434,10 +439,12 @@ class _Group:
                 continue
             mine, theirs = self.counts(tag), self.members_have()
             if mine is not None and theirs is not None and change_vectors.covers(theirs, mine):
-                self.delete(tag, "the members have all that it had")
+                self.change.deleted[tag] = change_vectors.write(theirs)
+                changed = groups.remove(self.topology, tag, shrinks=False)
+                self.done(changed, "Delete", tag, "the members have all that it had")
 
     def finish_removals(self) -> None:
-        """Delete the instances that an operator has removed, once their data is on a Member.
+        """Delete surplus Promotables, and the instances that an operator has removed, once a Member has their data.
 
         As in `delete_the_retired`, both reports must be newer than the retirement.
         """
@@ -459,10 +466,6 @@ class _Group:
         instance = self.instance(tag)
         is_current = instance is not None and instance.report.stamp >= self.change.expected_index
         return self.counts(tag) if is_current and self.is_fresh(tag) else None
-
-    def delete(self, tag: str, reason: str) -> None:
-        self.change.deleted[tag] = change_vectors.write(self.members_have() or {})
-        self.done(groups.remove(self.topology, tag, shrinks=False), "Delete", tag, reason)
 
     def is_retired(self, tag: str) -> bool:
         return groups.is_retired(self.topology, tag)

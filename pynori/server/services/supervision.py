@@ -200,9 +200,12 @@ class Supervision(Service):
     async def _decide(self) -> None:
         self._ask_others()
         periods = self._periods
-        if self._state.is_known_to_support(levels.LEVEL):
+        is_upgraded = self._state.is_known_to_support(levels.LEVEL)
+        if is_upgraded:
             periods = replace(periods, takeover_ms=periods.rotate_ms)
-        changes = decide(self._state.records.topologies(), self._nodes, self._clock.monotonic_ms(), periods)
+        topologies = self._state.records.topologies()
+        now_ms = self._clock.monotonic_ms()
+        changes = decide(topologies, self._nodes, now_ms, periods, can_retire_promotables=is_upgraded)
         for start in range(0, len(changes), limits.DECISIONS_STEP):
             step = changes[start : start + limits.DECISIONS_STEP]
             await asyncio.gather(*(self._propose(change, self._term) for change in step))
