@@ -383,3 +383,23 @@ def test_beside_older_nodes_a_surplus_promotable_becomes_a_member_first() -> Non
     nodes["C"] = node(vector=A3)
     [complete] = decide({"db": waiting.topology}, nodes, NOW, PERIODS, can_retire_promotables=False)
     assert shape(complete.topology) == "AB//C" and dt.is_retired(complete.topology, "C")
+
+
+@pytest.mark.parametrize(
+    ("name", "factor", "status", "members"),
+    [
+        ("db$0", 1, dt.RETIRED, ["A"]),
+        ("db$0", 1, dt.WAITING, ["B"]),
+        ("db$0", 2, dt.RETIRED, ["B"]),
+        ("db", 1, dt.RETIRED, ["B"]),
+    ],
+)
+def test_a_shard_with_one_copy_does_not_return_to_the_node_that_it_has_left(
+    name: str, factor: int, status: str, members: list[str]
+) -> None:
+    """Its only Member is lost, and it waits for that. Any other group calls its Rehab back."""
+    topology = group("A", "", "B", factor=factor, PromotablesStatus={"B": status})
+    nodes = {"A": node(silent_s=61, name=name), "B": node(name=name)}
+    changes = decide({name: topology}, nodes, NOW, PERIODS)
+    after = changes[0].topology if changes else topology
+    assert after["Members"] == members
