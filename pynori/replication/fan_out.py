@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, Generic, TypeVar
+from typing import Generic, TypeVar
 
 import msgspec
 
+from pynori.runtime.buckets import BUCKET_COUNT, Buckets
+
 Link = TypeVar("Link")
-BUCKET_COUNT: Final = 1 << 20
 
 
 class TargetShard(msgspec.Struct, rename="pascal", frozen=True):
@@ -21,13 +22,8 @@ class TargetShard(msgspec.Struct, rename="pascal", frozen=True):
 
     name: str
     id: str  # of its group
-    buckets: tuple[tuple[int, int], ...]
+    buckets: Buckets
     url: str
-
-    def bitmap(self) -> bytes:
-        """Return its buckets as the engine takes them."""
-        bits = sum((1 << end) - (1 << start) for start, end in self.buckets)
-        return bits.to_bytes(BUCKET_COUNT // 8, "little")
 
 
 def covers_all_buckets(shards: Sequence[TargetShard]) -> bool:

@@ -31,6 +31,7 @@ from pynori.replication.lineage import Lineage
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
 from pynori.runtime import log
+from pynori.runtime.buckets import bitmap
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.address import Address, is_secure, without_users
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect, packed
@@ -74,7 +75,7 @@ class Destination:
         """Return where a task sends the documents of one shard of its target."""
         name = f"{self.name} to {shard.name}"
         return replace(
-            self, name=name, database=shard.name, urls=(shard.url,), shard_id=shard.id, buckets=shard.bitmap()
+            self, name=name, database=shard.name, urls=(shard.url,), shard_id=shard.id, buckets=bitmap(shard.buckets)
         )
 
 

@@ -12,26 +12,25 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
-from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final
 
 from pynori_core.documents import id_bucket
 
 from pynori.errors import InvalidArgument, ShardUnavailable
+from pynori.runtime.buckets import BUCKET_COUNT as BUCKET_COUNT
+from pynori.runtime.buckets import Buckets as Buckets
+from pynori.runtime.buckets import bitmap as bitmap
 
-BUCKET_COUNT: Final = 1 << 20
 SHARD: Final = "Shard"
 SHARDED_DATABASE: Final = "ShardedDatabase"
 KEPT_SHARDS: Final = "kept_shards/"  # before the name of a database, in the table `cluster`
 SEPARATOR: Final = "$"
-BITMAPS_CACHED: Final = 64  # of 128 KB each
 ORIGINAL: Final = -1  # the number of the group of a database that is being converted; it keeps the plain name
 
 # The fields in which the records of one database's groups may differ.
 OWN_FIELDS: Final = frozenset(("DatabaseName", "Etag", "Topology", "RollingIndexes", SHARD))
 
-Buckets = tuple[tuple[int, int], ...]  # ascending ranges that do not touch, each from its start to before its end
 ALL_BUCKETS: Final[Buckets] = ((0, BUCKET_COUNT),)
 
 
@@ -314,13 +313,6 @@ def _nth(buckets: Buckets, position: int) -> int:
             return start + position
         position -= end - start
     raise AssertionError("the position is within the set")
-
-
-@lru_cache(BITMAPS_CACHED)
-def bitmap(buckets: Buckets) -> bytes:
-    """Return a set of buckets as the engine takes it."""
-    bits = sum((1 << end) - (1 << start) for start, end in buckets)
-    return bits.to_bytes(BUCKET_COUNT // 8, "little")
 
 
 def describe(buckets: Buckets) -> str:
