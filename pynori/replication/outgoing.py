@@ -121,7 +121,8 @@ class OutgoingLink:
         self._connection = _Connection(self._changed)
         self._pause = ""  # why the link stands still; "": it does not
         self._resumed = asyncio.Event()
-        self._logged_failure = ""  # the last failure in the log, which retries do not repeat
+        # The last failure in the log, which retries do not repeat, and whether it was a warning.
+        self._logged_failure: tuple[str, bool] | None = None
         self._owner = destination.owner
         database.tombstones.hold(self._owner, 0)
         database.listen(self._changed.set)
@@ -183,11 +184,8 @@ class OutgoingLink:
             except PynoriError as error:
                 if self.connected_at is not None:
                     pause_ms = 0
-                if self._logged_failure != error.message:
-                    self._logged_failure = error.message
-                    log.warn("replication", f"no link to {self.destination.name}: {error.message}",
-                             db=self._database.name)  # fmt: skip
                 self._failure = error.message
+                self._log_failure(error)
             except Exception as error:
                 # A mistake in this program must not end the link in silence. The next try may find other items.
                 self._failure = str(error)
@@ -198,6 +196,20 @@ class OutgoingLink:
             self._note_failure()
             pause_ms = min(max(2 * pause_ms, limits.REPLICATION_RETRY_MS_MIN), limits.REPLICATION_RETRY_MS_MAX)
             await asyncio.sleep(pause_ms / 1_000)
+
+    def _log_failure(self, error: PynoriError) -> None:
+        """Log why there is no link.
+
+        Within a cluster, instances are opened, closed and deleted in normal operation, and their nodes hear of that at
+        different times. So a receiver that is unavailable is a warning only once that has lasted.
+        """
+        is_expected = self.destination.is_within_cluster and isinstance(error, Unavailable)
+        is_warning = not is_expected or bool(self.lasting_failure)
+        if self._logged_failure == (error.message, is_warning):
+            return
+        self._logged_failure = (error.message, is_warning)
+        report = log.warn if is_warning else log.info
+        report("replication", f"no link to {self.destination.name}: {error.message}", db=self._database.name)
 
     async def _link(self, url: str) -> None:
         # An earlier connection whose peer hangs may speak long after it was given up. The next one must not hear it.
@@ -215,7 +227,7 @@ class OutgoingLink:
             sender = Sender(start, self._database.last_etag)
             self.sent = start.position
             self._failure = ""
-            self._logged_failure = ""
+            self._logged_failure = None
             self.connected_at = self.confirmed_at = self._clock.now()
             self._settled_at = self._loop.time() + limits.REPLICATION_SETTLED_MS / 1_000
             self._note(sender)

@@ -26,8 +26,9 @@ CALM = replace(
 
 
 def test_no_request_fails_during_reshardings() -> None:
-    result = run(1, CALM)
+    result = run(1, CALM, is_traced=True)
     assert not result.failure
+    assert not [line for line in result.lines if "warning replication" in line]
     assert result.counts["switch"] >= 2 and result.counts["patch transfer"] > 20
 
 
