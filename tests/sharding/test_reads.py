@@ -110,6 +110,15 @@ def test_revisions_are_found_by_change_vector(filled):
     assert [revision and revision["@metadata"]["@id"] for revision in found] == [*ORDERS[:8], None]
 
 
+def test_json_that_is_not_strict_is_read_as_without_shards(pair):
+    pair.store({f"things/{number}": {"Size": number} for number in range(6)})
+    query = b"""{'Query': 'from Things where Size < $most order by Size as long', 'WaitForNonStaleResults': true,
+        'QueryParameters': {'most': 4}}"""
+    for database in pair:
+        assert [thing["Size"] for thing in database.ask("POST", "/queries", query)["Results"]] == [0, 1, 2, 3]
+    assert len(pair.same("POST", "/docs", b"{'Ids': ['things/1', 'things/2', 'things/3']}")["Results"]) == 3
+
+
 def test_a_cached_load_is_refreshed_when_an_included_document_changes(db):
     order, user = db.id_in(0), db.id_in(1, "users/")
     db.store({order: {"User": user}, user: {}})

@@ -182,7 +182,28 @@ class Route:
     def _orchestrate(self, request: Request) -> Reply | None:
         if self.sharding is None or request.is_routed or request.database_name.lower() not in request.listener.sharded:
             return None
-        return self.sharding.orchestrate(request)
+        try:
+            reply = self.sharding.orchestrate(request)
+        except BadRequest as error:
+            if not self._may_be_lenient(request, error):
+                raise
+            return self._orchestrate_strictly(request, error)
+        if isinstance(reply, CoroutineType) and request.body:
+            return self._watch_orchestrator(request, reply)
+        return reply
+
+    async def _watch_orchestrator(self, request: Request, reply: Reply) -> Answer:
+        try:
+            return await settle(reply)
+        except BadRequest as error:
+            refusal = error
+        return await self._orchestrate_strictly(request, refusal)
+
+    async def _orchestrate_strictly(self, request: Request, refusal: BadRequest) -> Answer:
+        """Run a request again if it was refused for JSON that is not strict."""
+        if not (self._may_be_lenient(request, refusal) and await request.make_strict()):
+            raise refusal
+        return await settle(self._orchestrate(request) or self.handler(request))
 
     def _runs_once(self, request: Request) -> bool:
         """Whether the idempotency key of a request applies to this call."""
