@@ -104,6 +104,7 @@ def test_limits_are_the_operators(node: Node) -> None:
     node.create("limited", Settings=limit)
     tenant, base = node.user(limited="Admin"), "/databases/limited/admin"
     tenant.refusal("PUT", f"{base}/configuration/settings", {" limits.maxsizeinmb": 0})
+    tenant.refusal("PUT", f"{base}/configuration/settings", {"Sharding.MaxShardSizeInMb": 1})
     for settings in ({}, dict.fromkeys(limit)):
         tenant.call("PUT", f"{base}/configuration/settings", settings, 204)
     assert tenant.call("GET", f"{base}/record")["Settings"] == limit

@@ -35,7 +35,7 @@ from pynori.server.databases.record_checks import (
     checked_topology,
     refuse_missing_settings,
 )
-from pynori.server.parts.tenants.settings import stated_limits, with_limits_of
+from pynori.server.parts.tenants.settings import operators_settings, stated_limits, with_limits_of
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
 from pynori.server.sharding.changes import asks_for_shards, shown_topology, with_default_shards, with_shards
@@ -543,15 +543,15 @@ def changed_topology(
 
 
 async def put_settings(request: Request) -> Response:
-    """Replace the settings of the database. Only an operator changes its limits."""
+    """Replace the settings of the database. Only an operator changes its limits and the settings of its shards."""
     settings = checked_settings(request.json_object())
     request.note(settings=list(settings), limits=stated_limits(settings))
 
     def change(found: dict[str, Any]) -> None:
         stored = found["Settings"]
         refuse_missing_settings(settings, stored)
-        if not stated_limits(settings).items() <= stated_limits(stored).items():
-            request.require(Permission.OPERATOR, "a change of the database's limits")
+        if not operators_settings(settings).items() <= operators_settings(stored).items():
+            request.require(Permission.OPERATOR, "a change of the database's limits or of its shards' settings")
         found["Settings"] = settings if request.may(Permission.OPERATOR) else with_limits_of(stored, settings)
 
     await request.server.state.records.update(request.database_name, change)

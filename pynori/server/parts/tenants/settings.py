@@ -12,6 +12,8 @@ from pynori.runtime.scheduling import gates
 from pynori.runtime.scheduling.background import PRIORITIES
 
 PREFIX = "limits."
+# Only operators change these. The size limit holds for each shard, so whoever can split shards can raise it.
+OPERATORS_PREFIXES = (PREFIX, "sharding.")
 
 
 class Limit(StrEnum):
@@ -36,14 +38,19 @@ def default_limits(settings: Settings) -> Limits:
 
 def stated_limits(settings: Mapping[str, object] | None) -> dict[str, str]:
     """Those of a database's settings that are about limits, by lower-case name."""
+    return {name: value for name, value in operators_settings(settings).items() if name.startswith(PREFIX)}
+
+
+def operators_settings(settings: Mapping[str, object] | None) -> dict[str, str]:
+    """Return those of a database's settings that only operators may change, by lower-case name."""
     stated = {name.strip().lower(): str(value) for name, value in (settings or {}).items() if value is not None}
-    return {name: value for name, value in stated.items() if _is_limit(name)}
+    return {name: value for name, value in stated.items() if _is_for_operators(name)}
 
 
 def with_limits_of(stored: Mapping[str, object] | None, given: Mapping[str, object]) -> dict[str, object]:
-    """The given settings, with the stored limits in the place of their own."""
-    others = {name: value for name, value in given.items() if not _is_limit(name)}
-    return others | {name: value for name, value in (stored or {}).items() if _is_limit(name)}
+    """The given settings, with the stored ones in the place of those that only operators may change."""
+    others = {name: value for name, value in given.items() if not _is_for_operators(name)}
+    return others | {name: value for name, value in (stored or {}).items() if _is_for_operators(name)}
 
 
 def check_limits(settings: Mapping[str, object]) -> None:
@@ -65,8 +72,8 @@ def _number(value: int | str) -> int:
     return PRIORITIES[value] if isinstance(value, str) else value
 
 
-def _is_limit(name: str) -> bool:
-    return name.strip().lower().startswith(PREFIX)
+def _is_for_operators(name: str) -> bool:
+    return name.strip().lower().startswith(OPERATORS_PREFIXES)
 
 
 def _parse(name: str, text: str) -> tuple[Limit, int]:
