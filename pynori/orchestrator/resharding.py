@@ -15,7 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori.cluster.model.lineage import common_vector, entries_of
-from pynori.cluster.model.sharding import Shard, ShardMap, State
+from pynori.cluster.model.sharding import ORIGINAL, Shard, ShardMap, State
 from pynori.errors import PynoriError, WrongShard
 from pynori.orchestrator.shards import Instance, Shards, together
 from pynori.runtime import log
@@ -113,6 +113,7 @@ class Resharding:
         self._id = id
         self._propose = propose
         self._now = now
+        self._checked_nodes: set[str] = set()  # whose unsharded instance has no documents that an index wrote
 
     def _map(self) -> ShardMap | None:
         """Return the present map, or None if this resharding has ended."""
@@ -143,12 +144,26 @@ class Resharding:
             if any(source.state is State.FENCED for source in shard_map.sources):  # by an attempt that was cut short
                 await self._command("fence", is_fenced=False)
                 return False
+            await self._check_original(shard_map)
             await check_nearly_current(self._shards, shard_map)
             await self._fence_and_switch()
         except CannotFinish as error:
             log.error("sharding", f"the resharding is cancelled: {error}", db=self._shards.database)
             await self._command("cancel", at=self._now(), why=f"Failed: {error}")
         return True
+
+    async def _check_original(self, shard_map: ShardMap) -> None:
+        """Raise CannotFinish if a database that is being converted has documents that no link carries."""
+        for source in shard_map.sources:
+            if source.number != ORIGINAL:
+                continue
+            for node in [node for node in source.members if node not in self._checked_nodes]:
+                if collections := await self._shards.network.send(Instance.of(source, node), "index output", ()):
+                    raise CannotFinish(
+                        f"an index has written documents to {', '.join(collections)} on node {node}, and they cannot "
+                        "be copied. Delete them, or save them again to make them ordinary documents."
+                    )
+                self._checked_nodes.add(node)
 
     async def _fence_and_switch(self) -> None:
         fence = await self._command("fence", is_fenced=True)

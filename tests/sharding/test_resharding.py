@@ -80,6 +80,32 @@ def test_a_slow_conversion_shows_progress_and_can_be_cancelled(plain):
     assert sum(shard["DocumentCount"] for shard in plain.status()["Shards"] if shard["State"] == "Serving") == 401
 
 
+def test_a_conversion_does_not_drop_the_output_of_a_deleted_index(plain):
+    plain.store({f"things/{number}": {"Kind": number % 2} for number in range(4)})
+    index = {
+        "Name": "Sums",
+        "Maps": ["from thing in docs.Things select new { thing.Kind, Count = 1 }"],
+        "Reduce": "from r in results group r by r.Kind into g select new { Kind = g.Key, Count = g.Sum(x => x.Count) }",
+        "OutputReduceToCollection": "Sums",
+    }
+    plain.ask("PUT", "/admin/indexes", {"Indexes": [index]})
+    wait_until(lambda: plain.ask("GET", "/stats")["CountOfDocuments"] == 6)
+    plain.ask("DELETE", "/indexes", name="Sums")
+    started = plain.server.ask("POST", "/admin/resharding/divide", name=plain.name, shards=2)
+
+    def state():
+        return plain.server.ask("GET", "/operations/state", id=started["OperationId"])
+
+    wait_until(lambda: state()["Status"] == "Faulted")
+    assert "an index has written documents to Sums" in state()["Result"]["Message"]
+
+    sums = plain.query("from Sums")["Results"]
+    plain.store({total["@metadata"]["@id"]: {"Count": total["Count"]} for total in sums}, "Sums")
+    plain.reshard("divide", shards=2)
+
+    assert [total["Count"] for total in plain.query("from Sums")["Results"]] == [2, 2]
+
+
 def test_a_shard_cannot_be_deleted(db):
     with pytest.raises(Refused, match="its documents would be lost"):
         db.server.ask("DELETE", "/admin/databases", {"DatabaseNames": [f"{db.name}$1"], "HardDelete": True})

@@ -15,8 +15,9 @@ from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.shardable import index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
-from pynori.errors import InvalidArgument, LimitExceeded, OperationFailed, RaftConcurrency
+from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
 
 
 def create(view: View, fields: Fields, index: int) -> None:
@@ -164,7 +165,8 @@ def _note_kept(view: View, settings: Mapping[str, Any], shards: Sequence[Shard] 
         if shard.number != ORIGINAL
     ]
     key = KEPT_SHARDS + settings["Name"].lower()
-    view.put("cluster", key, {"NextNumber": settings["NextNumber"], "Shards": described})
+    kept = {"NextNumber": settings["NextNumber"], "Shards": described, "LastResharding": settings["LastResharding"]}
+    view.put("cluster", key, kept)
 
 
 def _settings(view: View, record: Mapping[str, Any], least_number: int) -> dict[str, Any]:
@@ -176,6 +178,9 @@ def _settings(view: View, record: Mapping[str, Any], least_number: int) -> dict[
 
 def _convert(view: View, record: Record, index: int) -> None:
     """Make an unsharded database the only shard of a sharded one."""
+    reasons = [reason for definition in record["Indexes"].values() for reason in index_refusals(definition)]
+    if reasons:  # an index was added after the proposer's check
+        raise NotSupportedInSharding(f"database '{record['DatabaseName']}' cannot be sharded: {'; '.join(reasons)}")
     own = {"Number": ORIGINAL, "Buckets": [[0, sharding.BUCKET_COUNT]], "State": State.SERVING.value, "Since": index}
     settings = _settings(view, record, 0)
     view.put_record({**record, SHARD: own, SHARDED_DATABASE: settings}, index)

@@ -56,6 +56,12 @@ class ShardedDatabases:
             raise OperationFailed(f"database '{name}' is not sharded")
         raise NamedDatabaseDoesNotExist(name)
 
+    def last_resharding(self, name: str) -> Mapping[str, Any] | None:
+        """Return the last resharding of a database that has ended, which may be a conversion that was cancelled."""
+        shard_map = self.get(name)
+        kept = self._replica.tables["cluster"].get(sharding.KEPT_SHARDS + name.lower(), {})
+        return (kept if shard_map is None else shard_map.settings).get("LastResharding")
+
     def all(self) -> list[ShardMap]:
         return [shard_map for key, shard_map in self.maps.items() if sharding.SEPARATOR not in key]
 

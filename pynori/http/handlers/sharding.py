@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Mapping
 from typing import Any, Final
 
 from pynori_core.documents import id_bucket
 
 from pynori import limits
 from pynori.cluster.model import sharding
-from pynori.cluster.model.sharding import BUCKET_COUNT, ShardMap
+from pynori.cluster.model.sharding import BUCKET_COUNT
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
@@ -136,16 +137,15 @@ async def _follow(request: Request, name: str, id: int, operation: Operation) ->
                 await server.sharding.changes.cancel(name)
             operation.progress = await sharding_status.progress(server.sharding.shards(name), shard_map)
             await asyncio.sleep(PROGRESS_S)
-        operation.complete(_result(name, id, shard_map))
+        operation.complete(_result(name, id, server.state.sharded.last_resharding(name)))
     except PynoriError as error:
         operation.fail(error)
 
 
-def _result(name: str, id: int, shard_map: ShardMap | None) -> dict[str, Any]:
+def _result(name: str, id: int, ended: Mapping[str, Any] | None) -> dict[str, Any]:
     """Return the result of a resharding that has ended. Raises OperationFailed unless it was completed."""
-    ended = None if shard_map is None else shard_map.settings["LastResharding"]
     if ended is None or ended["Id"] != id:
-        raise OperationFailed(f"the resharding of database '{name}' was cancelled, or the database has changed since")
+        raise OperationFailed(f"the resharding of database '{name}' has ended, and the database has changed since")
     if ended["Outcome"] != "Completed":
         raise OperationFailed(f"the resharding of database '{name}' has ended: {ended['Outcome']}")
     return {"Message": f"Database '{name}' has the new shards {', '.join(map(str, ended['Targets']))}", **ended}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 
 from pynori_core.documents import EMPTY_FRAME, add_frame
@@ -15,6 +16,7 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard_feeds import feeds
 from pynori.server.parts.tenants.size import pages_bytes
 
+HEADS_PER_STEP = 2_000
 BARRIER = "shard/barrier"  # a position that is written to wait for the writes before it
 
 
@@ -43,6 +45,18 @@ async def report(opened: OpenDatabase) -> Report:
         used_bytes=pages_bytes(database.store.environment()),
         free_bytes=None if database.directory is None else shutil.disk_usage(database.directory).free,
     )
+
+
+async def index_output(opened: OpenDatabase) -> list[str]:
+    """Return the collections with documents that an index has written. Those are never replicated."""
+    database = opened.database
+    last_etag = database.last_etag
+    collections: set[str] = set()
+    etag = 0
+    while etag < last_etag and (heads := await asyncio.to_thread(database.heads_since, etag, HEADS_PER_STEP)):
+        collections.update(head.collection for head in heads if "FromIndex" in head.flags and not head.deleted)
+        etag = heads[-1].etag
+    return sorted(collections)
 
 
 async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:

@@ -45,6 +45,7 @@ class ShardingService(Service):
     def __init__(self, databases: Databases, state: ClusterState, clock: Clock, rand: Rand) -> None:
         self.calls = ShardCalls(databases)
         self.calls.register("report", hand_over.report, Needs.OPEN)
+        self.calls.register("index output", hand_over.index_output, Needs.OPEN)
         self.calls.register("take over", hand_over.take_over, Needs.OPEN)
         self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
