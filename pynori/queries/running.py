@@ -47,19 +47,21 @@ class RunningQuery:
         self.job.check()
 
 
+_numbers = itertools.count(1)  # shared by all databases, so that no two shards of one have a query of the same id
+
+
 class RunningQueries:
     """Those of one database."""
 
     def __init__(self) -> None:
         self.on_end: Callable[[RunningQuery], None] | None = None
-        self._numbers = itertools.count(1)
         self._lock = threading.RLock()  # guards _running; the finalizer of a stream may end its query
         self._running: dict[int, RunningQuery] = {}
 
     def begin(
         self, index_name: str, request: QueryRequest, started: datetime, began_ms: float, job: Job | None = None
     ) -> RunningQuery:
-        found = RunningQuery(next(self._numbers), index_name, request, started, began_ms, request.streams, job)
+        found = RunningQuery(next(_numbers), index_name, request, started, began_ms, request.streams, job)
         with self._lock:
             self._running[found.id] = found
         return found

@@ -45,10 +45,20 @@ async def delete(orchestrator: Orchestrator) -> Response:
     given = typed(orchestrator.request.json_object(), DocumentIds=TEXTS)
     if not given.get("DocumentIds"):
         raise InvalidArgument("request 'DocumentIds' cannot be null or empty.")
+    left = given["DocumentIds"]
     total = 0
-    for shard, ids in orchestrator.by_shard(given["DocumentIds"]):
-        deleted = await orchestrator.json(shard, body=encode_json({**given, "DocumentIds": ids}))
-        total += deleted["TotalDeletes"]
+
+    async def delete_rest() -> None:
+        """Go on with the present map, because a resharding may switch between two shards."""
+        nonlocal left, total
+        orchestrator.map = orchestrator.shards.map
+        for shard, ids in orchestrator.by_shard(left):
+            deleted = await orchestrator.json(shard, body=encode_json({**given, "DocumentIds": ids}))
+            total += deleted["TotalDeletes"]
+            done = set(ids)
+            left = [id for id in left if id not in done]
+
+    await orchestrator.shards.retrying(delete_rest)
     return json_response({"TotalDeletes": total})
 
 

@@ -40,9 +40,13 @@ class Balancer:
     """Belongs to one event loop."""
 
     def __init__(
-        self, state: ClusterState, databases: Databases, changes: ShardChanges, shards: Callable[[str], Shards],
+        self,
+        state: ClusterState,
+        databases: Databases,
+        changes: ShardChanges,
+        shards: Callable[[str], Shards],
         clock: Clock,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._state = state
         self._databases = databases
         self._changes = changes

@@ -136,8 +136,8 @@ class ShardChanges:
         ]
         if not losers:
             raise OperationFailed(f"{receiver.title} already holds the buckets {sharding.describe(buckets)}")
-        wanted = [(sharding.difference(shard.buckets, buckets), shard.members) for shard in losers]
-        wanted.append((sharding.union([receiver.buckets, buckets]), receiver.members))
+        wanted = [(sharding.difference(shard.buckets, buckets), _nodes_of(shard)) for shard in losers]
+        wanted.append((sharding.union([receiver.buckets, buckets]), _nodes_of(receiver)))
         reason = f"a move of the buckets {sharding.describe(buckets)} to shard {to_number}"
         return await self._begin(name, [*losers, receiver], wanted, bytes_per_second, reason)
 
@@ -250,6 +250,11 @@ def shown_topology(shard_map: ShardMap) -> dict[str, Any]:
     ids = (shard_map.id, like["ClusterTransactionIdBase64"])
     shown = database_topology.new(shard_map.nodes(), ids, like["DynamicNodesDistribution"])
     return {**shown, "Stamp": {**like["Stamp"], "Index": shard_map.topology_index}}
+
+
+def _nodes_of(shard: Shard) -> Sequence[str]:
+    """Return the nodes for a shard's successor. Those in rehab count, or the replication factor would drop."""
+    return database_topology.complete_copies(shard.topology)[: shard.topology["ReplicationFactor"]]
 
 
 def _unfinished_moves(shard_map: ShardMap) -> list[tuple[str, str]]:
