@@ -1,15 +1,17 @@
 """The coordinator's side of a batch over several shards, which is a two-phase commit.
 
-The coordinator is the instance that was given the batch. The other shards prepare their parts (`intents.py`). It then
-writes its own part together with a note, and that commit is the decision. The note stays until every part is applied.
-A transaction that is neither running nor noted was aborted, so an abort needs no write.
+The coordinator is the instance that was given the batch. The other shards prepare their parts (`intents.py`), and
+standbys get copies (`standby.py`). It then writes its own part together with a note, and that commit is the decision.
+The note stays until every part is applied. A transaction that is neither running nor noted was aborted, so an abort
+needs no write.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
@@ -20,7 +22,6 @@ from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind, note_command
-from pynori.documents.receipts import Receipt
 from pynori.errors import (
     DatabaseClosed,
     PartLocked,
@@ -30,10 +31,11 @@ from pynori.errors import (
     UnknownOutcome,
     with_our_errors,
 )
-from pynori.orchestrator.intents import ABORTED, COMMITTED, FORMAT_VERSION, PENDING
+from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, Transaction, add_receipt
 from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.parts import Part, Split
-from pynori.orchestrator.shards import Instance, Shards
+from pynori.orchestrator.shards import Instance, Shards, together
+from pynori.orchestrator.standby import PreparedPart, Progress, Standbys
 from pynori.runtime.net.calls import NoResponse
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling import gil
@@ -49,6 +51,19 @@ class Decision(msgspec.Struct, array_like=True, frozen=True):
     participants: list[Instance]
 
 
+@dataclass(slots=True)
+class _Attempt:
+    """One attempt to write a batch, and what it has done so far."""
+
+    transaction: Transaction
+    split: Split
+    parts: Mapping[int, Part]  # of the other shards, by their numbers
+    deadline: float | None  # of the wait for locks; None: nobody waits
+    asked: dict[int, Instance] = field(default_factory=dict)  # by the number of the shard
+    prepared: list[PreparedPart] = field(default_factory=list)
+    standbys: list[Instance] = field(default_factory=list)
+
+
 class Coordinator:
     """Coordinates the batches over several shards that one instance is given. Belongs to its event loop."""
 
@@ -61,6 +76,7 @@ class Coordinator:
         self._own = own
         self._locks = locks
         self._shards = shards
+        self._standbys = Standbys(shards)
         self._rand = rand
         self._running: set[bytes] = set()  # the ids of the transactions whose callers wait
         self._undecided: set[bytes] = set()  # a failed sync has left it open whether these are committed
@@ -78,11 +94,11 @@ class Coordinator:
         """Whether no participant may still need this instance."""
         return not (self._running or self._undelivered)
 
-    def decision(self, id: bytes) -> str:
+    def decision(self, id: bytes) -> Outcome:
         """Return what a participant in doubt has to do with its part."""
         if id in self._undelivered:
-            return COMMITTED
-        return PENDING if id in self._running or id in self._undecided else ABORTED
+            return Outcome.COMMITTED
+        return Outcome.PENDING if id in self._running or id in self._undecided else Outcome.ABORTED
 
     # ---- one transaction
 
@@ -104,77 +120,88 @@ class Coordinator:
     ) -> list[CommandResult]:
         if split.has_own_documents:
             self._admit()
-        id = self._database.last_etag.to_bytes(8, "big") + self._rand.random_bytes(16)  # it also names a receipt
+        id = self._rand.random_bytes(16)
+        groups = [self._own.name.lower(), *(shard.name.lower() for shard, _ in split.foreign.values())]
+        attempt = _Attempt(Transaction(id, self._own, self._database.id, groups), split, parts, deadline)
         lock = Lock(own, self._own.node)
-        asked: dict[int, Instance] = {}  # by the number of the shard
         self._running.add(id)
         self.own_part_count += split.has_own_documents
         try:
             try:
-                await self._prepare_all(id, parts, split, lock, asked, deadline)
-                own_results = await self._decide(id, own, list(asked.values()), is_accepted)
+                await self._prepare_all(attempt, lock)
+                await self._copy_parts(attempt, own)
+                own_results = await self._decide(id, own, list(attempt.asked.values()), is_accepted)
             except BaseException:
                 self._locks.release(lock)
                 if id not in self._undecided:
-                    await self._abort(id, list(asked.values()))
+                    await self._abort(id, [*attempt.asked.values(), *attempt.standbys])
                 raise
             finally:
                 self._locks.release(lock)
                 self.own_part_count -= split.has_own_documents
-            return split.joined(own_results, await self._apply_all(id, split, asked))
+            return split.joined(own_results, await self._apply_all(id, split, attempt.asked))
         finally:
             self._running.discard(id)
 
-    async def _prepare_all(
-        self,
-        id: bytes,
-        parts: Mapping[int, Part],
-        split: Split,
-        lock: Lock,
-        asked: dict[int, Instance],
-        deadline: float | None,
-    ) -> None:
-        """Lock this instance's documents and prepare the other parts. Without a deadline, nobody waits for a lock."""
-
-        def prepare(number: int) -> Awaitable[None]:
-            return self._prepare(id, split.foreign[number][0], parts[number], asked, deadline)
-
-        if deadline is None:
+    async def _prepare_all(self, attempt: _Attempt, lock: Lock) -> None:
+        """Lock this instance's documents and prepare the other parts."""
+        if attempt.deadline is None:
             if self._locks.blocker_of(lock) is not None:
                 raise PartLocked("another batch over several shards has locked a document")
             self._locks.take(lock)
-            outcomes = await asyncio.gather(*map(prepare, parts), return_exceptions=True)
+            preparations = (self._prepare(attempt, number) for number in attempt.parts)
+            outcomes = await asyncio.gather(*preparations, return_exceptions=True)
             _raise_first([outcome for outcome in outcomes if outcome is not None])
             return
         own_group = self._shards.map.group(self._own.name)
         own_number = 0 if own_group is None else own_group.number
-        for number in sorted({*parts, own_number}):
-            if number in parts:
-                await prepare(number)
+        for number in sorted({*attempt.parts, own_number}):
+            if number in attempt.parts:
+                await self._prepare(attempt, number)
             if number == own_number:
-                await self._locks.wait_until_free(lock, deadline)
+                await self._locks.wait_until_free(lock, attempt.deadline)
                 self._locks.take(lock)
 
-    async def _prepare(
-        self, id: bytes, shard: Shard, part: Part, asked: dict[int, Instance], deadline: float | None
-    ) -> None:
+    async def _prepare(self, attempt: _Attempt, number: int) -> None:
+        shard, _ = attempt.split.foreign[number]
+        part = attempt.parts[number]
+        deadline = attempt.deadline
         wait_s = 0.0 if deadline is None else max(0.001, deadline - asyncio.get_running_loop().time())
 
-        async def send(instance: Instance) -> None:
-            asked[shard.number] = instance
+        async def send(instance: Instance) -> Any:
+            attempt.asked[number] = instance
             try:
-                await self._shards.network.send(instance, "prepare", (id, self._own, part, wait_s))
+                return await self._shards.network.send(instance, "prepare", (attempt.transaction, part, wait_s))
             except NoResponse as error:
                 # It may have an intent, so no other instance may get the part under this id. The batch starts again.
                 raise ShardMoved(f"{shard.title} is unavailable (node {instance.node}: {error})") from error
 
-        await self._shards.reach(shard, send, writes=True)
+        instance, progress = await self._shards.reach(shard, send, writes=True)
+        attempt.prepared.append(PreparedPart(shard, part, instance.node, Progress(*progress)))
+
+    async def _copy_parts(self, attempt: _Attempt, own: Batch) -> None:
+        """Give a copy of each part to a standby of its shard."""
+        own_group = self._shards.map.group(self._own.name)
+        if attempt.split.has_own_documents and own_group and self._standbys.candidates(own_group, self._own.node):
+            attempt.prepared.append(await self._own_part(own_group, own))
+
+        async def send(prepared: PreparedPart) -> None:
+            if (standby := await self._standbys.send(attempt.transaction, prepared)) is not None:
+                attempt.standbys.append(standby)
+
+        await together(send(prepared) for prepared in attempt.prepared if len(prepared.shard.members) > 1)
+
+    async def _own_part(self, shard: Shard, own: Batch) -> PreparedPart:
+        """Return this instance's commands for documents, when the writes that came before their lock have ended."""
+        part = await gil.run(own.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of_documents, own))
+        await self._database.submit_here(Batch())
+        return PreparedPart(shard, part, self._own.node, Progress.of(self._database))
 
     async def _decide(
         self, id: bytes, own: Batch, participants: list[Instance], is_accepted: bool
     ) -> list[CommandResult]:
-        """Commit this instance's part with the decision. The receipt tells the other instances of this shard."""
-        _add_decision(own, id, participants)
+        """Commit this instance's part with the decision and its receipt."""
+        _add_decision(own, id, self._own, participants)
         try:
             results = await self._database.submit_here(own, is_accepted)
         except (UnknownOutcome, asyncio.CancelledError):
@@ -183,10 +210,10 @@ class Coordinator:
         self._undelivered[id] = participants
         return results
 
-    async def _abort(self, id: bytes, participants: Sequence[Instance]) -> None:
-        """Release the participants' locks. One that does not hear of it asks."""
+    async def _abort(self, id: bytes, instances: Sequence[Instance]) -> None:
+        """Release the locks of participants and standbys. One that does not hear of it asks."""
         network = self._shards.network
-        reachable = [instance for instance in participants if network.is_reachable(instance.node)]
+        reachable = [instance for instance in instances if network.is_reachable(instance.node)]
         await asyncio.gather(*(self._send(instance, "abort", id) for instance in reachable), return_exceptions=True)
 
     async def _apply_all(self, id: bytes, split: Split, asked: Mapping[int, Instance]) -> dict[int, list[bytes]]:
@@ -194,14 +221,15 @@ class Coordinator:
         outcomes = dict(zip(asked, await asyncio.gather(*calls, return_exceptions=True), strict=True))
         failed = {number: outcome for number, outcome in outcomes.items() if isinstance(outcome, BaseException)}
         self._undelivered[id] = [asked[number] for number in failed]
-        for number, outcome in outcomes.items():
-            if not isinstance(outcome, list):
-                # Clients send a batch again after most other errors.
-                raise TimeoutExpired(
-                    f"the batch is stored, but {split.foreign[number][0].title} has not confirmed its part, which it "
-                    f"applies as soon as it can (node {asked[number].node}: {outcome or 'the result was not kept'})"
-                )
-        return outcomes  # type: ignore[return-value]
+        records = {number: outcome for number, outcome in outcomes.items() if isinstance(outcome, list)}
+        if unconfirmed := outcomes.keys() - records.keys():
+            number = min(unconfirmed)
+            # Clients send a batch again after most other errors.
+            raise TimeoutExpired(
+                f"the batch is stored, but {split.foreign[number][0].title} has not confirmed its part, which it "
+                f"applies as soon as it can (node {asked[number].node}: {outcomes[number] or 'no result was kept'})"
+            )
+        return records
 
     async def _apply(self, instance: Instance, id: bytes) -> Any:
         """An instance that is being removed from its group opens its files again, and is waited for."""
@@ -237,9 +265,9 @@ class Coordinator:
         for instance in list(self._undelivered[id]):
             with suppress(PynoriError):
                 try:
-                    await self._send(instance, "apply", id)
+                    await self._send(self._shards.present(instance), "apply", id)
                 except PynoriError:
-                    if not await self._shards.network.is_gone(instance):
+                    if not await self._shards.is_gone(instance):
                         raise
                 self._undelivered[id].remove(instance)
 
@@ -251,9 +279,9 @@ def _take_apart(batch: Batch, split: Split) -> tuple[Batch, dict[int, Part]]:
 
 
 @with_our_errors
-def _add_decision(own: Batch, id: bytes, participants: list[Instance]) -> None:
+def _add_decision(own: Batch, id: bytes, coordinator: Instance, participants: list[Instance]) -> None:
     note_command(NOTES, id, msgspec.msgpack.encode(Decision(FORMAT_VERSION, participants))).add(own)
-    Receipt(id, 0).add_without_results(own)
+    add_receipt(own, id, coordinator.name)
 
 
 def _raise_first(errors: Sequence[BaseException]) -> None:

@@ -17,7 +17,7 @@ from pynori.documents.export.frames import add_items, id_of_item
 from pynori.documents.foreign_rows import ForeignRow, read_rows
 from pynori.documents.kinds import Flag
 from pynori.errors import with_our_errors
-from pynori.orchestrator.intents import copy_contents
+from pynori.orchestrator.held_parts import copy_contents
 from pynori.orchestrator.shards import Instance, Shards, together
 
 

@@ -19,7 +19,6 @@ from pynori_core.documents import Batch, CommandResult, id_bucket, stays_within
 
 from pynori import limits
 from pynori.cluster.model.sharding import Shard, State, bitmap
-from pynori.documents import receipts
 from pynori.documents.contents import Content, read_chunk
 from pynori.documents.database import Database
 from pynori.documents.neighbours import Fetched, Holds, read_for_neighbour
@@ -27,12 +26,16 @@ from pynori.documents.numbers import has_prefix
 from pynori.documents.script_extensions import answer
 from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
 from pynori.orchestrator.commit import Coordinator
+from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, Transaction, has_receipt
+from pynori.orchestrator.held_parts import StoredPart, copy_contents, problems_of
 from pynori.orchestrator.imports import Imports
-from pynori.orchestrator.intents import ABORTED, COMMITTED, Intents, copy_contents
+from pynori.orchestrator.intents import Intents
 from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.parts import Part, Split, has_many_new_ids, records_of
 from pynori.orchestrator.shards import Instance, Shards, together
+from pynori.orchestrator.standby import Copies, Progress
 from pynori.orchestrator.succession import Succession
+from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling import gil
 
@@ -62,7 +65,8 @@ class ShardInstance:
         self._readers = ThreadPoolExecutor(READERS_MAX, "pynori-shard-fetch")
         self._locks = Locks()
         self._succession = Succession(database, shards)
-        self.intents = Intents(database, self._locks, shards)
+        self.intents = Intents(database, self._own, self._locks, shards)
+        self.copies = Copies(database, self._own, shards)
         self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self._admit_part)
         self.imports = Imports(database, self._own, shards, lambda batch: self._write_here(batch, False))
         self.cut_count = 0  # of the cuts for which it takes no parts of batches over several shards
@@ -116,7 +120,7 @@ class ShardInstance:
     @property
     def is_settled(self) -> bool:
         """Whether this instance has no part in any batch over several shards."""
-        return not self.intents and self.coordinator.is_settled and not self._work
+        return not (self.intents or self.copies or self._work) and self.coordinator.is_settled
 
     def admit(self) -> None:
         """Raise ShardMoved unless this instance serves its buckets now."""
@@ -140,9 +144,13 @@ class ShardInstance:
     async def look(self) -> None:
         """Finish the batches that a failure has interrupted. Call it a few times per second."""
         with suppress(PynoriError):
-            await self.intents.resolve_old()
+            await self.copies.drop_applied()
+        await asyncio.gather(self.intents.resolve_old(), self.copies.resolve_old())
         with suppress(PynoriError):
             await self.coordinator.deliver_old()
+
+    def problems(self) -> list[Problem]:
+        return problems_of([*self.intents.stuck(), *self.copies.stuck()])
 
     async def close(self) -> None:
         self._is_closed = True
@@ -176,6 +184,8 @@ class ShardInstance:
         buckets = self._buckets if not self._is_fenced and not self.is_leaving else None
         if not stays_within(batch, buckets) or has_many_new_ids(batch):
             return False
+        if self.copies and not stays_within(batch, None) and self.copies.block(batch):
+            return False
         return not self._locks or self._locks.blocker_of(Lock(batch)) is None
 
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
@@ -196,10 +206,12 @@ class ShardInstance:
             return await self._write_here(batch, is_accepted)
         if not split.own and len(split.foreign) == 1:
             return await self._write_elsewhere(batch, split)
+        await self.copies.wait_until_free(batch, self._lock_deadline())
         self._refuse_if_leaving()
         return await self.coordinator.write(batch, split, is_accepted, self._lock_deadline())
 
     async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
+        await self.copies.wait_until_free(batch, self._lock_deadline())
         await self.wait_for_locks(batch)
         self.admit()
         return await self._database.submit_here(batch, is_accepted)
@@ -243,40 +255,58 @@ class ShardInstance:
     # ---- the calls of other shards, which PROTOCOL.md lists
 
     async def serve_write(self, sender: Sequence[str], sent_part: Any) -> list[bytes]:
-        part, batch = await _received(sent_part)
+        part = msgspec.convert(sent_part, Part)
+        batch = await _batch_of(part)
         contents = part.contents()
         with self._database.contents.held(contents):
             await copy_contents(self._database, self.shards, Instance(*sender), contents)
             return records_of(await self._write_here(batch, False))
 
-    async def serve_prepare(self, id: bytes, sender: Sequence[str], sent_part: Any, wait_s: float) -> None:
-        coordinator = Instance(*sender)
-        part, batch = await _received(sent_part)
-        lock = self.intents.lock_for(part, batch, coordinator)
+    async def serve_prepare(self, sent_transaction: Any, sent_part: Any, wait_s: float) -> Progress:
+        part = msgspec.convert(sent_part, Part)
+        batch = await _batch_of(part)
+        stored = StoredPart(FORMAT_VERSION, msgspec.convert(sent_transaction, Transaction), part)
+        lock = stored.lock(batch)
+        await self.copies.wait_until_free(batch, self._lock_deadline())
 
         async def prepare() -> None:
             if wait_s:
                 await self._locks.wait_until_free(lock, self._loop.time() + wait_s)
             self._admit_part()
             self._refuse_if_leaving()
-            await self.intents.prepare(id, coordinator, part, batch, lock)
+            await self.intents.prepare(stored, batch, lock)
 
         await self._uninterrupted(prepare())
+        return Progress.of(self._database)
+
+    async def serve_stand_by(self, sent_copy: Any, etag: int) -> None:
+        copy = msgspec.convert(sent_copy, StoredPart)
+        await self.copies.take(copy, await _batch_of(copy.part), etag)
 
     def serve_apply(self, id: bytes) -> Awaitable[list[bytes] | None]:
         return self._uninterrupted(self.intents.apply(id))
 
     def serve_abort(self, id: bytes) -> Awaitable[None]:
-        return self._uninterrupted(self.intents.abort(id))
+        return self._uninterrupted(self.copies.drop(id) if id in self.copies else self.intents.drop(id))
 
-    def serve_decision(self, id: bytes) -> str:
+    def serve_decision(self, id: bytes, coordinator_id: str) -> Outcome:
         decision = self.coordinator.decision(id)
-        # An instance that has replaced a lost one has none of its notes, but may have got the receipt.
-        return COMMITTED if decision == ABORTED and self.serve_receipt(id) else decision
+        if decision is not Outcome.ABORTED:
+            return decision
+        if has_receipt(self._database, id, self._own.name):
+            return Outcome.COMMITTED
+        # An instance that has replaced a lost one has none of its notes.
+        return Outcome.ABORTED if coordinator_id == self._database.id else Outcome.UNKNOWN
 
-    def serve_receipt(self, id: bytes) -> bool:
-        with closing(self._database.snapshot()) as snapshot:
-            return receipts.find(snapshot, id) not in (None, receipts.VOID)
+    def serve_receipt(self, id: bytes, group_name: str) -> Outcome:
+        if has_receipt(self._database, id, group_name):
+            return Outcome.APPLIED
+        return Outcome.COMMITTED if self.copies.knows_commit(id) else Outcome.UNKNOWN
+
+    def serve_part_state(self, id: bytes) -> tuple[Outcome, str, str]:
+        is_pending = id in self.intents or self.coordinator.decision(id) is Outcome.PENDING
+        outcome = Outcome.PENDING if is_pending else self.serve_receipt(id, self._own.name)
+        return outcome, *Progress.of(self._database)
 
     @with_our_errors
     def serve_chunk(self, digest: bytes, size_bytes: int, number: int) -> bytes:
@@ -345,10 +375,8 @@ async def _fetch_from(
     await together(map(fetch, by_shard.values()))
 
 
-async def _received(sent_part: Any) -> tuple[Part, Batch]:
-    part = msgspec.convert(sent_part, Part)
-    is_large = len(part.commands) > limits.GIL_STEP_ITEMS
-    return part, await gil.run(is_large, part.batch)
+async def _batch_of(part: Part) -> Batch:
+    return await gil.run(part.is_large, part.batch)
 
 
 def _is_among(buckets: bytes | None, id: str) -> bool:

@@ -20,7 +20,7 @@ class Lock:
     __slots__ = ("keys", "owner", "prefixes", "released", "taken_at")
 
     def __init__(self, batch: Batch, owner: str = "", more_keys: Iterable[bytes] = ()) -> None:
-        """owner: the node that decides about the batch, for messages."""
+        """owner: the node for which the batch may have to wait, for messages."""
         self.keys, self.prefixes = batch_keys(batch)
         self.keys.update(more_keys)
         self.owner = owner
@@ -42,8 +42,8 @@ class Locks:
 
     def blocker_of(self, wanted: Lock) -> Lock | None:
         """Return a held lock that has a document in common with `wanted`."""
-        for key in self._by_key.keys() & wanted.keys:
-            return self._by_key[key]
+        if common := self._by_key.keys() & wanted.keys:
+            return self._by_key[min(common)]
         if wanted.prefixes:
             prefixes = tuple(wanted.prefixes)
             for key, held in self._by_key.items():
@@ -68,7 +68,7 @@ class Locks:
                     await blocker.released.wait()
             except TimeoutError:
                 raise ShardUnavailable(
-                    "a document is locked by a batch over several shards, which waits for the decision of "
+                    "a document is locked by a batch over several shards, which waits for "
                     f"node {blocker.owner}. Nothing was written."
                 ) from None
 

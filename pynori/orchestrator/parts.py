@@ -16,6 +16,7 @@ from pynori_core.documents import (
     select_commands,
 )
 
+from pynori import limits
 from pynori.cluster.model.sharding import BUCKET_COUNT, Shard, ShardMap
 from pynori.documents import attachments
 from pynori.documents.contents import Content
@@ -44,10 +45,25 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
         selected = select_commands(batch, positions)
         return cls(export_commands(selected), selected.grows)
 
+    @classmethod
+    def of_documents(cls, batch: Batch) -> Part:
+        """Return the commands of a batch without those that stay on their instance, such as positions and receipts."""
+        return cls.of(batch, [position for position, bucket in enumerate(command_buckets(batch)) if bucket != LOCAL])
+
     @with_our_errors
     def batch(self, may_be_refused: bool = True) -> Batch:
         """Return a new batch of these commands. Unless `may_be_refused`, a size limit or a full disk lets it pass."""
         return import_commands(self.commands, self.grows and may_be_refused)
+
+    @property
+    def is_large(self) -> bool:
+        """Whether work on its commands belongs in a thread."""
+        return len(self.commands) > limits.GIL_STEP_ITEMS or self.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of its commands' bodies."""
+        return sum(len(command[-1]) for command in self.commands)
 
     def contents(self) -> list[Content]:
         """Return the contents of attachments that have to be stored before the commands run."""

@@ -91,6 +91,15 @@ class Shards:
         """Return the first of `nodes_of`."""
         return next(filter(self.network.is_reachable, shard.members), shard.members[0])
 
+    def present(self, instance: Instance) -> Instance:
+        """Return an instance that a note names. A database that is created over kept files gives it a new group."""
+        group = self.map.group(instance.name)
+        return instance if group is None else Instance.of(group, instance.node)
+
+    async def is_gone(self, instance: Instance) -> bool:
+        """Return whether an instance has certainly been removed. Raises if the whole database has been deleted."""
+        return await self.network.is_gone(instance) and await self.network.is_gone(self.present(instance))
+
     async def call(self, shard: Shard, name: str, *arguments: Any, writes: bool = False) -> Any:
         """Call a shard, and return the result. See `reach`."""
         _, result = await self.reach(shard, lambda instance: self.network.send(instance, name, arguments), writes)

@@ -6,20 +6,28 @@ import msgspec
 from pynori_core.documents import batch_keys
 
 from pynori.orchestrator.commit import Decision
-from pynori.orchestrator.intents import StoredIntent
+from pynori.orchestrator.decisions import Transaction
+from pynori.orchestrator.held_parts import Primary, StoredPart
 from pynori.orchestrator.parts import Part
 from pynori.orchestrator.shards import Instance
 
 FOLDER = Path(__file__).parent / "sharding"
+TRANSACTION = Transaction(b"0123456789abcdef", Instance("A", "shop$0", "group"), "coordinator", ["shop$0", "shop$1"])
 
 
 def test_an_intent_of_format_1():
     stored = (FOLDER / "intent-1.msgpack").read_bytes()
-    intent = msgspec.msgpack.decode(stored, type=StoredIntent)
-    assert (intent.version, intent.coordinator) == (1, Instance("A", "shop$0", "group"))
+    intent = msgspec.msgpack.decode(stored, type=StoredPart)
+    assert (intent.version, intent.transaction, intent.primary) == (1, TRANSACTION, None)
     batch = intent.part.batch()
     assert batch_keys(batch) == ({b"orders/1", b"orders/2", b"orders/3"}, [b"drafts/"])
-    assert msgspec.msgpack.encode(StoredIntent(1, intent.coordinator, Part.of(batch, [0, 1, 2, 3]))) == stored
+    assert msgspec.msgpack.encode(StoredPart(1, TRANSACTION, Part.of(batch, [0, 1, 2, 3]))) == stored
+
+
+def test_a_copy_of_format_1():
+    copy = msgspec.msgpack.decode((FOLDER / "copy-1.msgpack").read_bytes(), type=StoredPart)
+    assert (copy.transaction, copy.primary, copy.is_committed) == (TRANSACTION, Primary("B", "primary"), True)
+    assert batch_keys(copy.part.batch()) == ({b"orders/1", b"orders/2", b"orders/3"}, [b"drafts/"])
 
 
 def test_a_decision_of_format_1():

@@ -7,6 +7,7 @@ import pytest
 import pynori
 from pynori.errors import WrongShard
 from tests.sharding.databases import Refused
+from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until
 
 
@@ -32,6 +33,16 @@ def test_a_new_database_gets_all_kept_shards(cluster):
     db.server.ask("PUT", "/admin/databases", {}, name=db.name)
     db.reshard("divide", shards=2)
     assert [shard["Number"] for shard in db.status()["Shards"] if shard["State"] == "Serving"] == [5, 6]
+
+
+def test_batches_are_whole_in_the_folders_that_are_kept_under_load(cluster):
+    db = cluster.create(3)
+    with Transfers([db.through(node) for node in cluster.nodes] * 3) as transfers:
+        transfers.wait_for_more(20)
+        delete(db, hard=False)
+    db.server.ask("PUT", "/admin/databases", {}, name=db.name)
+    wait_until(lambda: not transfers.faults(db), ignore=(Refused,))
+    delete(db, hard=True)
 
 
 def test_a_part_of_the_kept_folders_is_not_taken_for_the_whole(cluster):
@@ -60,4 +71,4 @@ def test_the_incomplete_copies_of_a_conversion_are_not_kept(cluster):
     db.server.ask("POST", "/admin/resharding/divide", name=db.name, shards=2, bytesPerSecond=1_000)
     wait_until(lambda: db.status()["Resharding"]["Processed"])
     delete(db, hard=False)
-    assert not [path for node in cluster.nodes for path in node.directory.glob(f"Databases/{db.name}$*")]
+    wait_until(lambda: not [path for node in cluster.nodes for path in node.directory.glob(f"Databases/{db.name}$*")])

@@ -51,7 +51,7 @@ class Instances:
         if any(table == "cluster" for table, _ in changed):
             for each in self._databases.open_databases():
                 each.follow()
-        for table, key in changed:
+        for table, key in sorted(changed):  # in a fixed order, so that a simulation can be repeated
             if table == "records":
                 opened, _ = self._databases.look_up(key)
                 if opened is not None:

@@ -143,7 +143,7 @@ class DatabaseShard(Part):
                 watcher(self._database.name, operation)
 
     def problems(self) -> list[Problem]:
-        return [] if self.instance is None else self.instance.intents.problems()
+        return [] if self.instance is None else self.instance.problems()
 
     def is_busy(self) -> bool:
         return self.instance is not None

@@ -115,6 +115,8 @@ def _of_instance(method: Handler) -> Handler:
 _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("write", ShardInstance.serve_write, Needs.SERVING),
     ("prepare", ShardInstance.serve_prepare, Needs.SERVING),
+    ("stand by", ShardInstance.serve_stand_by, Needs.OPEN),
+    ("part state", ShardInstance.serve_part_state, Needs.OPEN),
     ("apply", ShardInstance.serve_apply, Needs.OPEN),
     ("abort", ShardInstance.serve_abort, Needs.OPEN),
     ("decision", ShardInstance.serve_decision, Needs.OPEN),

@@ -30,7 +30,7 @@ async def take_at_cut(
     if instance is None:
         raise ShardMoved(f"database '{opened.name}' is not sharded any more")
     await anext(orders)
-    for problem in instance.intents.problems():
+    for problem in instance.problems():
         raise ShardUnavailable(f"{instance.shard.title} has an unfinished batch: {problem.text}")
     hold = _Hold(opened, instance, state, orders)
     holding = asyncio.ensure_future(hold.run(take))
@@ -83,7 +83,7 @@ class _Hold:
 
 
 async def _until_without_parts(instance: ShardInstance) -> None:
-    while instance.intents or instance.coordinator.own_part_count:
+    while instance.intents or instance.copies or instance.coordinator.own_part_count:
         await asyncio.sleep(POLL_S)
 
 

@@ -27,8 +27,10 @@ from pynori.cluster.state.backed_up_records import reservation
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind, note_command
 from pynori.errors import Corrupt, DiskFull, OperationCanceled, with_our_errors
-from pynori.orchestrator import commit, intents
+from pynori.orchestrator import commit
+from pynori.orchestrator.intents import Intents
 from pynori.orchestrator.shards import Instance, together
+from pynori.orchestrator.standby import Copies
 from pynori.runtime.net.calls import Items
 from pynori.runtime.rand import base64_id
 from pynori.security.keys import Key
@@ -244,7 +246,7 @@ async def _erase_batches(database: Database) -> None:
     """Erase the notes of batches over several shards. All of their parts are in the backup, or none."""
     batch = database.batch()
     with closing(database.snapshot()) as snapshot:
-        for id in (commit.NOTES, intents.NOTES):
+        for id in (commit.NOTES, Intents.notes_id, Copies.notes_id):
             for note in with_our_errors(snapshot.extensions)(Kind.NOTE, id):
                 note_command(id, note.name, b"").add(batch)
     if len(batch):

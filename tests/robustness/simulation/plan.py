@@ -6,7 +6,7 @@ Each run arms a part of the faults and of the rarer acts only: many at once hide
 from __future__ import annotations
 
 import random
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 FAULTS = (
@@ -53,6 +53,7 @@ class Plan:
     shard_count: int = 0  # at the beginning of a run of `sharded_world.py`; 0: it has yet to be converted
     imbalance: str = ""  # what the balancer finds there: "nodes" (all shards on the same ones) or "size"
     isolates: bool = False  # the first node that loses a shard to another is cut off for long
+    loses_node: bool = False  # a node dies for good during some commits, and an operator removes it
 
     @classmethod
     def draw(cls, chance: random.Random) -> Plan:
@@ -127,7 +128,7 @@ class Plan:
         imbalance = chance.choice(("", "", "nodes", "size"))
         weights = {"patch transfer": 4.0, "put transfer": 3.0, "cluster transfer": 1.0}
         weights["reshard"] = 0.15 if imbalance else 0.7  # the balancer waits for a database that is at rest
-        return cls(
+        plan = cls(
             machines=machines,
             nodes=machines,
             nodes_min=machines,
@@ -145,6 +146,9 @@ class Plan:
             imbalance=imbalance,
             isolates=has_faults and chance.random() < 0.3,
         )
+        if factor > 1 and chance.random() < 0.4:  # what it checks is promised only while nothing else fails
+            return replace(plan, armed=(), isolates=False, loses_node=True)
+        return plan
 
     def record(self, name: str) -> dict[str, Any]:
         """What a client gives as the record of a new database."""

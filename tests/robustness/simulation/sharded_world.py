@@ -7,6 +7,7 @@ shard may be left. A run without faults must not have had a failed request.
 
 from __future__ import annotations
 
+import asyncio
 import json
 import random
 import sys
@@ -18,14 +19,16 @@ from typing import Any
 from unittest import mock
 
 from pynori import limits
-from pynori.cluster.model import database_topology
+from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.sharding import SHARD, ShardMap, State
 from pynori.documents.kinds import Kind
-from pynori.orchestrator import commit, intents
+from pynori.orchestrator import commit
 from pynori.orchestrator.balancing import SPLIT_SIZE
 from pynori.orchestrator.instance import FENCE_S_MAX
+from pynori.orchestrator.intents import Intents
 from pynori.orchestrator.resharding import Resharding
+from pynori.orchestrator.standby import Copies
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from tests.robustness.simulation import judge, soak, world
@@ -40,6 +43,9 @@ FENCE_S = 0.04  # about as long as an undisturbed fence lasts
 PROPOSAL_S = 0.005  # and as long as the cluster takes to agree on a command
 COMMIT_S = 0.015  # or a batch over several shards from its request to its response
 CRASHED_DECISIONS_SHARE = 0.03
+LOSS_DECISIONS_MAX = 10  # a node is lost after one of the first so many decisions
+APPLY_S = 0.002  # about as long as it takes to apply and replicate the parts
+REMOVAL_S = (0.5, 3.0, 8.0)  # from the loss of a node to its removal
 BURSTS_PER_S = 1.5
 BURST_ACTS = 8
 ISOLATION_S = FENCE_S_MAX + 2  # at least, so that the isolated node is left to itself with its fence
@@ -56,6 +62,9 @@ class ShardedWorld(World):
         self._seen_map: dict[str, ShardMap | None] = {}  # by node
         self._is_working = False  # the database has been set up
         self._isolated_until = 0.0  # a run has at most one isolation
+        self._decisions_until_loss = random.Random(seed).randint(1, LOSS_DECISIONS_MAX)
+        self._lost: Node | None = None  # a run loses at most one node
+        self._removal: asyncio.Task[None] | None = None
         self._events: set[tuple[str, Any]] = set()  # that have been counted
 
     def machine(self, name: str, chance: random.Random, observe: Callable[[Node], None]) -> Node:
@@ -104,11 +113,34 @@ class ShardedWorld(World):
 
     def _decided(self, tag: str) -> None:
         """Sometimes crash a coordinator between its decision and the moment at which the others hear of it."""
+        if self.plan.loses_node and self._is_working:
+            self._decisions_until_loss -= 1
+            if not self._decisions_until_loss:
+                self.time.after(self._chance.random() * APPLY_S, self._lose_node)
         may_crash = self._is_working and {"kill", "power"} & set(self.plan.armed)
         if may_crash and self._chance.random() < CRASHED_DECISIONS_SHARE:
             for node in self.nodes:
                 if node.tag == tag:
                     self.time.after(0.0, partial(self.faults.crash_now, node))
+
+    def _lose_node(self) -> None:
+        if self.is_quiet:
+            return
+        self._lost = node = self._chance.choice(self.nodes)
+        tag = node.tag
+        self.nodes.remove(node)
+        node.crash(lost_power=False)
+        self.clients.work.counts["lost node"] += 1
+        self.time.after(self._chance.choice(REMOVAL_S), partial(self._remove, tag))
+
+    def _remove(self, tag: str) -> None:
+        """Remove a node from the cluster, and try again until that has happened."""
+        node = self.nodes[0]
+        assert node.server is not None
+        if tag in topology.nodes(node.server.state.topology):
+            with self.clients.outside.running():
+                self._removal = self.clients.outside.create_task(self.transfers.remove_node(node, tag))
+            self.time.after(REMOVAL_S[-1], partial(self._remove, tag))
 
     # ---- the run
 
@@ -137,7 +169,10 @@ class ShardedWorld(World):
             mock.patch.object(database_topology, "retire", retire),
             mock.patch.object(commit.Coordinator, "_apply_all", apply_all),
         ):
-            return super().run()
+            result = super().run()
+        if self._lost is not None:
+            self._lost.close()
+        return result
 
     async def _create(self, server: Server) -> None:
         plan = self.plan
@@ -212,7 +247,7 @@ class ShardedWorld(World):
 
     def _problems(self) -> list[str]:
         problems = list(self.transfers.problems(self._load))
-        if not self.plan.armed:
+        if not self.plan.armed and not self.plan.loses_node:
             problems += [f"without a fault, a request has failed {text}" for text in self.transfers.failures]
         return problems
 
@@ -228,9 +263,9 @@ def _leftovers(opened: OpenDatabase) -> Iterator[str]:
     """Yield a message for each trace of an unfinished batch in an instance."""
     instance = opened.shard.instance
     if instance is not None and (not instance.is_settled or instance._locks):
-        yield f"has {len(instance.intents)} intents, locks or decisions"
+        yield f"has {len(instance.intents)} intents and {len(instance.copies)} copies, or locks or decisions"
     with closing(opened.database.snapshot()) as snapshot:
-        for id in (intents.NOTES, commit.NOTES):
+        for id in (Intents.notes_id, Copies.notes_id, commit.NOTES):
             if snapshot.extensions(Kind.NOTE, id):
                 yield f"has notes in {id}"
 

@@ -2,13 +2,17 @@
 
 import random
 from dataclasses import replace
+from unittest import mock
 
 import pytest
+from pynori_core.documents import Batch
 
-from tests.planting import ask
+from pynori.orchestrator.commit import Coordinator
+from pynori.orchestrator.intents import Intents
 from tests.robustness.simulation.plan import Plan
 from tests.robustness.simulation.sharded_world import run
 
+SEEDS_MAX = 40  # within which a planted bug must be found
 CALM = replace(
     Plan.draw_sharded(random.Random(0)),
     machines=3,
@@ -22,6 +26,15 @@ CALM = replace(
     shard_count=0,
     imbalance="",
     isolates=False,
+)
+LOSING = replace(
+    CALM,
+    factor=2,
+    rule="latest",
+    shard_count=3,
+    weights={"patch transfer": 4.0, "put transfer": 3.0},
+    active_s=3.0,
+    loses_node=True,
 )
 
 
@@ -54,7 +67,23 @@ def test_the_only_copy_of_a_shard_takes_writes_on_one_node_while_it_moves() -> N
     assert result.counts["fault: isolation"] and result.counts["move"]
 
 
-def test_a_half_applied_batch_is_found() -> None:
-    words = ("--hunt", "--first-seed", "3", "--seeds", "40", "an intent is not stored")
-    outcome = ask("tests.robustness.simulation.mutants", *words, seconds=400)
-    assert outcome is not None and "Broken" in outcome, outcome
+@pytest.mark.parametrize("seed", range(4))
+def test_transfers_are_whole_after_a_node_is_lost_for_good(seed: int) -> None:
+    result = run(seed, LOSING)
+    assert not result.failure
+    assert result.counts["lost node"] and result.counts["patch transfer"] > 5
+
+
+def is_found(plan: Plan) -> bool:
+    return any("only one of its records" in run(seed, plan).failure for seed in range(SEEDS_MAX))
+
+
+def test_a_batch_that_is_half_applied_for_lack_of_a_standby_is_found() -> None:
+    with mock.patch.object(Coordinator, "_copy_parts", mock.AsyncMock()):
+        assert is_found(LOSING)
+
+
+def test_a_batch_that_is_half_applied_for_lack_of_a_stored_intent_is_found() -> None:
+    crashing = replace(LOSING, factor=1, rule="none", loses_node=False, armed=("kill",), faults_per_s=1.0)
+    with mock.patch.object(Intents, "_note_batch", mock.AsyncMock(side_effect=lambda intent: Batch())):
+        assert is_found(crashing)

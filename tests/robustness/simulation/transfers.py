@@ -191,6 +191,9 @@ class Transfers:
             raise OperationFailed(f"{action}{query}: {response.status} {response.body[:300]!r}")
         self._world.clients.work.counts[action] += 1
 
+    async def remove_node(self, node: Node, tag: str) -> None:
+        await self._send(node, "DELETE", f"/admin/cluster/node?nodeTag={tag}&force=true")
+
     # ---- the end
 
     def problems(self, load: Callable[[str], Document | None]) -> Iterator[str]:
@@ -200,7 +203,7 @@ class Transfers:
             count = sum(load(id) is not None for id in transfer.records)
             if count == 1:
                 yield f"{transfer} has left only one of its records"
-            elif not count and transfer.status == 201:
+            elif not count and transfer.status == 201 and not self._world.plan.loses_node:
                 yield f"{transfer} is lost"
             elif count and transfer.status in REFUSALS:
                 yield f"{transfer} is stored, although it was refused"
