@@ -89,7 +89,8 @@ class Shards:
 
     def preferred_node(self, shard: Shard) -> str:
         """Return the first of `nodes_of`."""
-        return next(filter(self.network.is_reachable, shard.members), shard.members[0])
+        members = shard.members
+        return members[0] if len(members) == 1 else next(filter(self.network.is_reachable, members), members[0])
 
     def present(self, instance: Instance) -> Instance:
         """Return an instance that a note names. A database that is created over kept files gives it a new group."""

@@ -98,6 +98,19 @@ def test_frames_arrive_whole_and_in_order() -> None:
     run(main)
 
 
+def test_frames_that_are_sent_together_keep_their_order_and_precede_the_close() -> None:
+    async def main() -> None:
+        async with connected() as (ours, theirs):
+            sent = [(1, b""), (2, b"x"), (3, os.urandom(100_000)), (4, b"last")]
+            for kind, payload in sent:
+                ours.channel.send_soon(kind, payload)
+            ours.channel.close()
+            await theirs.until(4)
+            assert theirs.frames == sent
+
+    run(main)
+
+
 def test_the_hello_reaches_the_other_side_as_it_was() -> None:
     """What the caller brings may be any JSON object, with characters of any script."""
     hello = {"node": "B", "name": 'zß水🍀 \r\n"', "list": [1, None]}

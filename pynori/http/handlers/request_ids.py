@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import Any
+from typing import Any, cast
 from urllib.parse import quote
 
 import msgspec
@@ -47,8 +47,6 @@ async def once(
 
     `render` builds the response from the stored results. A repeated request is rare, so the receipt is looked up only
     after the write was refused.
-
-    A repeated request is rare, so the receipt is looked for only after a refusal.
     """
     id = RequestId.parse(request.text(QUERY_KEY))
     is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
@@ -85,7 +83,7 @@ async def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Cal
     if writing is None or (writing.done() and (writing.cancelled() or writing.exception() is not None)):
         reply = attempt()
         if type(reply) is Deferred and reply.recover is None and shard.is_settled:  # it has gone straight to the writer
-            return await settle(reply)  # type: ignore[return-value]
+            return cast(Response, await settle(reply))
         writing = asyncio.ensure_future(settle(reply))
         writing.add_done_callback(partial(_count_size, shard, key))
         shard.responses.put(key, writing, ENTRY_SIZE_BYTES)

@@ -19,6 +19,7 @@ from pynori.http.core.body import BodyStream
 from pynori.http.core.intake import claim_of, read_values
 from pynori.http.core.request import Body, Request, RequestListener
 from pynori.http.core.response import (
+    JSON,
     Answer,
     Reply,
     Response,
@@ -146,7 +147,8 @@ def send(inner: ShardRequest, instance: Instance) -> asyncio.Future[Any]:
         body = b""
     caller = None if inner.caller is ANYBODY else _described(inner.caller, instance.name)
     arguments = (inner.method, inner.path, inner.query_text, inner.fields, caller, body)
-    return asyncio.ensure_future(inner.server.sharding.network.send(instance, CALL, arguments, input))
+    call = inner.server.sharding.network.send(instance, CALL, arguments, input)
+    return call if isinstance(call, asyncio.Future) else asyncio.ensure_future(call)
 
 
 async def _pieces_of(stream: BodyStream) -> AsyncIterator[bytes]:
@@ -164,7 +166,7 @@ def response_of(result: Any) -> Response | StreamResponse:
         status, fields, content_type, size_bytes = result.value
         return StreamResponse(result.items, content_type, fields, status, size_bytes)
     status, fields, content_type, body, is_encodable = result
-    response = Response(status, body, fields, content_type)
+    response = Response(status, body, fields, JSON if content_type == JSON else content_type)  # its head is cached
     response.is_encodable = is_encodable
     return response
 

@@ -72,8 +72,9 @@ class Peer:
             raise NoResponse(self._lost)
         self._last_id = id = self._last_id + 1
         self._send(CALL, (id, name, arguments, input is not None))
-        self._calls[id] = call = _Call()
-        call.on_cancel = partial(self.abandon, id)
+        self._calls[id] = call = _Call(loop=self.loop)
+        call.peer = self
+        call.id = id
         if input is not None:
             self._inputs[id] = input
         return call
@@ -143,7 +144,7 @@ class Peer:
                 result = _next_of(self._inputs[arguments[0]])
             else:
                 result = self._serve(name, arguments, _Pulled(self, NEXT_INPUT, id) if has_input else None)
-            if not inspect.isawaitable(result):
+            if type(result) is tuple or not inspect.isawaitable(result):
                 self._respond(id, result)
                 return
         except Exception as error:
@@ -182,15 +183,18 @@ class Peer:
         if len(payload) > CHANNEL_FRAME_SIZE_BYTES_MAX:
             limit = f"CHANNEL_FRAME_SIZE_BYTES_MAX ({CHANNEL_FRAME_SIZE_BYTES_MAX})"
             raise LimitExceeded(f"a message between two nodes is larger than {limit}")
-        self.channel.send_packed(kind, 0, payload)
+        self.channel.send_soon(kind, payload)
 
 
 class _Call(asyncio.Future[Any]):
-    on_cancel: Callable[[], None]
+    __slots__ = ("id", "peer")
+
+    id: int
+    peer: Peer
 
     def cancel(self, msg: Any = None) -> bool:
         if not self.done():
-            self.on_cancel()
+            self.peer.abandon(self.id)
         return super().cancel(msg)
 
 
@@ -258,6 +262,7 @@ def _described(error: BaseException) -> tuple[str, str, dict[str, Any]]:
     if not isinstance(error, PynoriError):
         log.error("a call from another node failed unexpectedly", exc_info=error)
         error = InternalError(f"the server failed unexpectedly: {type(error).__name__}: {error}")
-    code = next(kind.code for kind in type(error).__mro__ if kind.__module__ == errors.__name__)  # type: ignore[attr-defined]
+    kinds = (kind for kind in type(error).__mro__ if issubclass(kind, PynoriError))
+    code = next(kind.code for kind in kinds if kind.__module__ == errors.__name__)
     attributes = {name: value for name, value in vars(error).items() if isinstance(value, str | int | float | list)}
     return code, error.message, attributes

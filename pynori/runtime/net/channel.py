@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import struct
 from collections.abc import Callable
 from typing import Any, cast
 
@@ -32,7 +33,9 @@ from pynori.runtime.net.sockets import ClientTls, dial
 PATH = "/cluster/channel"
 KEEP_ALIVE = 0
 COMPRESSED = 1
-_HEAD_SIZE = 6
+_HEAD = struct.Struct("<IBB")
+_HEAD_SIZE = _HEAD.size
+_JOINED_SIZE_MAX = 65536  # a larger payload is handed to the transport without a copy
 _COMPRESS_FROM = 1024  # bytes; less is not worth it
 
 Receiver = Callable[[int, bytes], object]  # kind, payload
@@ -56,6 +59,8 @@ class Channel(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._data = bytearray()
+        self._unsent: list[bytes] = []  # the heads and payloads of `send_soon`
+        self._is_receiving = False  # they are sent when the frames that have arrived are processed
         self._reason = ""
         self._heard_at = self._sent_at = self._loop.time()
         self._drained: asyncio.Future[None] | None = None
@@ -76,12 +81,34 @@ class Channel(asyncio.Protocol):
             return
         if len(payload) > limits.CHANNEL_FRAME_SIZE_BYTES_MAX:
             raise AssertionError("a frame is larger than CHANNEL_FRAME_SIZE_BYTES_MAX")
-        head = (len(payload) + 2).to_bytes(4, "little") + bytes((kind, flags))
+        head = _HEAD.pack(len(payload) + 2, kind, flags)
         self._sent_at = self._loop.time()
-        if len(payload) < 65536:
+        if len(payload) < _JOINED_SIZE_MAX:
             transport.write(head + payload)
         else:
             transport.writelines((head, payload))
+
+    def send_soon(self, kind: int, payload: bytes) -> None:
+        """Send a frame with the others of this turn of the event loop, in one system call.
+
+        Frames of `send` may overtake it, so a channel uses only one of the two.
+        """
+        if len(payload) >= _JOINED_SIZE_MAX:
+            self._flush()
+            self.send_packed(kind, 0, payload)
+            return
+        if not self._unsent and not self._is_receiving:
+            self._loop.call_soon(self._flush)
+        self._unsent += (_HEAD.pack(len(payload) + 2, kind, 0), payload)
+
+    def _flush(self) -> None:
+        if not self._unsent:
+            return
+        data = b"".join(self._unsent)
+        self._unsent.clear()
+        if self._transport is not None and not self._transport.is_closing():
+            self._sent_at = self._loop.time()
+            self._transport.write(data)
 
     async def drain(self) -> None:
         """Wait until the peer takes more. Raises: ChannelClosed."""
@@ -113,6 +140,7 @@ class Channel(asyncio.Protocol):
     def close(self, reason: str = "closed on this side") -> None:
         """End the connection after what was sent."""
         self._reason = self._reason or reason
+        self._flush()
         if self._transport is not None:
             self._transport.close()
 
@@ -127,18 +155,25 @@ class Channel(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         self._heard_at = self._loop.time()
+        self._is_receiving = True
+        try:
+            self._take_frames(data)
+        finally:
+            self._is_receiving = False
+            self._flush()
+
+    def _take_frames(self, data: bytes) -> None:
         held = self._data
         held += data
         position = 0
         end = len(held)
         while end - position >= _HEAD_SIZE:
-            size = int.from_bytes(held[position : position + 4], "little")
+            size, kind, flags = _HEAD.unpack_from(held, position)
             if not 2 <= size <= limits.CHANNEL_FRAME_SIZE_BYTES_MAX + 2:
                 self.close(f"a frame of {size} bytes")
                 return
             if end - position < 4 + size:
                 break
-            kind, flags = held[position + 4], held[position + 5]
             payload = bytes(held[position + _HEAD_SIZE : position + 4 + size])
             position += 4 + size
             if kind == KEEP_ALIVE:
