@@ -105,11 +105,24 @@ class Transfers:
 
     async def _ask(self, first: Node, method: str, path: str, body: Any = None) -> Response:
         """Send a request for the database. Like any client, go on to another node if one does not have it."""
+        if not self._world.plan.armed:
+            first = self._without_conflicts(first)
         for node in (first, *self._world.nodes, first):
             response = await self._send(node, method, f"/databases/{self._world.db}{path}", body)
             if response.status != HTTPStatus.GONE:
                 break
         return response
+
+    def _without_conflicts(self, node: Node) -> Node:
+        """Return this node, or the preferred Member if the database is not sharded yet and has several instances.
+
+        Each instance of an unsharded database takes the writes that come to it, so clients must agree on one.
+        """
+        world = self._world
+        if node.server is None or world.plan.factor == 1 or node.server.state.sharded.get(world.db) is not None:
+            return node
+        preferred = node.server.state.records.shared(world.db)["Topology"]["Members"][0]
+        return next(member for member in world.nodes if member.tag == preferred)
 
     async def _save(self, node: Node, commands: list[Document], mode: str = "SingleNode") -> Response:
         return await self._ask(node, "POST", "/bulk_docs", {"Commands": commands, "TransactionMode": mode})
