@@ -36,7 +36,7 @@ class ShardNetwork:
         self._serve_peer = serve_peer
         self._peers: dict[str, Peer] = {}  # that this node has dialled, by tag
         self._dialling: dict[str, asyncio.Task[Peer]] = {}
-        self._accepted: set[Peer] = set()
+        self._accepted: dict[Peer, None] = {}  # ordered, so that a simulation can be repeated
         self._changed = asyncio.Event()
         self._is_closed = False
         state.listen(self._state_changed)
@@ -138,8 +138,8 @@ class ShardNetwork:
             raise InvalidArgument("the caller means another node")
         if self._is_closed:
             raise NodesNotReachable("the server is stopping")
-        peer = Peer(self._serve_peer, self._accepted.discard)
-        peer.channel = Channel(peer.receive, peer.lose, partial(self._accepted.add, peer))
+        peer = Peer(self._serve_peer, lambda lost: self._accepted.pop(lost, None))
+        peer.channel = Channel(peer.receive, peer.lose, partial(self._accepted.setdefault, peer))
         return peer.channel
 
     async def close(self) -> None:
