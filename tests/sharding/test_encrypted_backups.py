@@ -1,4 +1,4 @@
-"""The backup of an encrypted sharded database, and its restore on several nodes."""
+"""The backup of an encrypted sharded database, its restore on several nodes, and its resharding."""
 
 import asyncio
 from contextlib import AsyncExitStack
@@ -36,6 +36,10 @@ def test_no_file_of_a_backup_or_of_its_restore_is_readable(certificates, tmp_pat
             await operate(first, "/admin/restore/database", order)
             assert [await found_by_index(node, "Copy") for node in (first, second)] == [9, 9]
             assert first.server.state.sharded.find("Copy").nodes() == ["A", "B"]
+
+            for shard_count, node_count in ((1, 1), (2, 2)):  # a node that has lost its shards still has the key
+                await operate(first, f"/admin/resharding/divide?name=Copy&shards={shard_count}", None)
+                assert len(first.server.state.sharded.find("Copy").nodes()) == node_count
         assert files_with(files, MARKER.encode(), *SECRETS) == []
 
     asyncio.run(run())

@@ -93,6 +93,8 @@ class ShardedDatabases:
         placed = []
         for named in named_nodes:
             members = database_topology.place(0 if named else factor, named, candidates, away, topologies)
+            if not named:
+                members.sort(key=lambda tag: tag in away)  # the first one gets the documents, and serves
             topologies.append(database_topology.new(members, ("", ""), False))
             placed.append(members)
         return placed

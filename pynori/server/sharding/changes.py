@@ -184,8 +184,7 @@ class ShardChanges:
         shard_map = self._state.sharded.get(name)
         staying = [] if shard_map is None else [shard for shard in shard_map.shards if shard not in sources]
         factor = replication_factor or max(source.topology["ReplicationFactor"] for source in sources)
-        holders = {tag for shard in (*sources, *staying) for tag in database_topology.instances(shard.topology)}
-        among = holders if records.is_encrypted(record) else None  # a key goes only where an operator has sent it
+        among = await self._nodes_with_key(name, [*sources, *staying]) if records.is_encrypted(record) else None
         index, _ = await self._state.sharded.propose(
             "begin",
             database=name,
@@ -198,6 +197,12 @@ class ShardChanges:
         return index
 
     # ------------------------------------------------------------ their parts
+
+    async def _nodes_with_key(self, name: str, shards: Sequence[Shard]) -> set[str]:
+        """Return the nodes for new shards of an encrypted database. Its key goes only where an operator has sent it."""
+        survey = await self._databases.keys.survey(name)
+        keeping = {tag for tag in self._state.sharded.open_nodes(name) if survey.get(tag)}
+        return keeping | {tag for shard in shards for tag in database_topology.instances(shard.topology)}
 
     async def _map(self, name: str) -> ShardMap:
         await self._databases.catch_up(name)
