@@ -8,7 +8,7 @@ import pytest
 
 import pynori
 from pynori.errors import ShardUnavailable
-from tests.sharding.databases import Db, Refused
+from tests.sharding.databases import Db, Refused, running_cluster
 
 
 def command(node, *words):
@@ -36,6 +36,13 @@ def test_the_commands_create_show_split_and_delete(cluster):
     assert code and "has no shard 0. Its shards are 1, 2, 3." in output
     assert command(node, "delete", "crm", "--yes")[0] == 0
     assert "crm" not in command(node, "list")[1]
+
+
+def test_a_server_can_shard_every_new_database(tmp_path):
+    with running_cluster(tmp_path, 1, "--default-shards", "3") as cluster:
+        db = Db(cluster.nodes[0].url, "shop")
+        db.server.ask("PUT", "/admin/databases", {"DatabaseName": db.name}, name=db.name)
+        assert [shard["Number"] for shard in db.status()["Shards"]] == [0, 1, 2]
 
 
 def test_the_list_has_a_sharded_database_once(db):

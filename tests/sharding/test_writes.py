@@ -122,6 +122,8 @@ def test_ids_that_the_server_makes_can_be_loaded(db, prefix):
 def test_hilo_ranges_do_not_overlap_or_meet_stored_ids(cluster, db):
     ranges = [db.through(node).ask("GET", "/hilo/next", tag="things") for node in cluster.nodes]
     assert [(found["Low"], found["High"]) for found in ranges] == [(1, 32), (33, 64), (65, 96)]
+    db.store({f"others/{number}-{tag}": {} for number in range(1, 41) for tag in cluster.tags}, "Others")
+    assert db.ask("GET", "/hilo/next", tag="others")["Low"] > 40
 
 
 def test_extensions_are_written_with_their_documents(db):

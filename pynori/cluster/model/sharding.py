@@ -26,6 +26,7 @@ SHARD: Final = "Shard"
 SHARDED_DATABASE: Final = "ShardedDatabase"
 KEPT_SHARDS: Final = "kept_shards/"  # before the name of a database, in the table `cluster`
 SEPARATOR: Final = "$"
+REPLACED: Final = "the database has been replaced by new shards"  # why a retired group ends its connections
 ORIGINAL: Final = -1  # the number of the group of a database that is being converted; it keeps the plain name
 
 # The fields in which the records of one database's groups may differ.

@@ -158,8 +158,8 @@ def check_versions(state: ClusterState, record: Record) -> None:
         state.require_upgraded(status.FEATURE)
     if any(not task.get("Disabled") for _, task in etl.etl_tasks(record)):
         state.require_upgraded("ETL tasks", etl.LEVEL)
-    for kind, task in etl.etl_tasks(record) if is_shard(record) else ():
-        if not task.get("Disabled"):
+    for kind, task in etl.etl_tasks(record):
+        if is_shard(record) and not task.get("Disabled"):
             check_sharded_task(kind.list_name, task)
 
 

@@ -14,7 +14,7 @@ from typing import Any
 from pynori.cluster.model import topology
 from pynori.cluster.model.database_topology import ALL_NODES, destinations, is_drained, paused, role
 from pynori.cluster.model.records import Record, group_id, instances
-from pynori.cluster.model.sharding import State, state_of
+from pynori.cluster.model.sharding import REPLACED, State, state_of
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.high_water import HighWater
 from pynori.cluster.state.replica import PASSIVE_TAG
@@ -40,8 +40,6 @@ from pynori.server.parts.cluster_transactions import ClusterTransactions
 from pynori.server.parts.shard_feeds import feeds, move_rate
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
-
-REPLACED = "the database has been replaced by new shards"
 
 
 class DatabaseReplication(Replication, Part):
@@ -109,8 +107,8 @@ class DatabaseReplication(Replication, Part):
     def _follow_retirement(self, is_replaced: bool) -> None:
         """A shard that others have replaced takes documents only from its own instances."""
         self._is_replaced = is_replaced
-        for link in self.incoming if is_replaced else ():
-            if link.hello.get("kind") != INTERNAL:
+        for link in self.incoming:
+            if is_replaced and link.hello.get("kind") != INTERNAL:
                 self._tasks.start("end of a link to a retired shard", link.close(REPLACED))
 
     def is_busy(self) -> bool:

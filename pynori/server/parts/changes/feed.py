@@ -19,7 +19,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.model.records import Record
-from pynori.cluster.model.sharding import State, state_of
+from pynori.cluster.model.sharding import REPLACED, State, state_of
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, StreamItem
 from pynori.documents.stream.readers import Departure
@@ -42,7 +42,6 @@ NAMED_SUBJECTS = ("doc", "prefix", "collection", "index", "operation", *NAMED_OF
 PLAIN_SUBJECTS = ("docs", "indexes", "operations", "topology-change", "aggressive-caching", *PLAIN_OF_KINDS)
 DOCUMENT_CHANGES = {"DOCUMENT": "Put", "TOMBSTONE": "Delete", "CONFLICT": "Conflict"}  # by the kind of an item
 CACHE_CHANGE = b'{"Type":"AggressiveCacheChange"}'
-REPLACED = "the database has been replaced by new shards"
 FIRST_WATCH_SECONDS_MAX = 1.0  # after the connection; a later one begins when it arrives
 
 

@@ -236,7 +236,8 @@ class Backups(Service):
     def _read_plans(self, key: str) -> None:
         records, before = self._state.records, self._plans.pop(key, {})
         is_leading = records.has(key) and leading_group(self._state, key).lower() == key
-        for task in backup_tasks(records.shared(key)) if is_leading and not records.is_disabled(key) else ():
+        tasks = backup_tasks(records.shared(key)) if is_leading and not records.is_disabled(key) else ()
+        for task in tasks:
             if not task.get("Disabled"):
                 plans = self._plans.setdefault(key, {})
                 try:
