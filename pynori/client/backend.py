@@ -222,7 +222,13 @@ class ServerBackend(Backend):
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
         start = {"now": "true"} if position is None else {"position": position}
         query = {**start, "collection": collection, "waitMs": wait_ms}
-        reply, _ = self.router.send(Call("GET", database_path(self.name, "/changes/page", query), more_ms=wait_ms))
+        call = Call("GET", database_path(self.name, "/changes/page", query), more_ms=wait_ms)
+        if (
+            len(f"GET {call.path} HTTP/1.1\r\n") >= limits.REQUEST_LINE_SIZE_BYTES_MAX
+        ):  # servers before 0.3.0 have only GET
+            path = database_path(self.name, "/changes/page", {"collection": collection, "waitMs": wait_ms})
+            call = Call("POST", path, msgspec.json.encode({"Position": position}), wait_ms)
+        reply, _ = self.router.send(call)
         return msgspec.json.decode(reply.body, type=ChangePage)
 
     def parcel_after(self, etag: int) -> bytes:

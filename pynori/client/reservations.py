@@ -12,7 +12,7 @@ import contextlib
 import hashlib
 from collections.abc import Callable
 from datetime import timedelta
-from typing import Any
+from typing import Any, NoReturn
 from urllib.parse import urlencode
 
 import msgspec
@@ -61,16 +61,13 @@ def write_unique(
     try:
         rewritten = {folded(each.id) for each in transaction.commands}
         others = {key: each for key, each in earlier.items() if each.change_vector and folded(each.id) not in rewritten}
-        node = None
-        if others:
-            reply, node = router.send(Call("GET", database_path(database, "/stats", {"clusterWide": "true"})))
-            statistics = reply.json()
-            has = counts_of(statistics["DatabaseChangeVector"] or "")
-            has = merged(has, counts_of(statistics.get("ClusterWideChangeVector", "")))  # An older node has none.
-            for key in (key for key, each in others.items() if not covers(has, counts_of(each.change_vector))):
-                backend.require_versions(transaction)
-                raise unique.duplicate(values[key], claims[values[key]], others[key].id)
-        unique.check(lambda query: exchange.ask(query.body, node), backend, rules, transaction, claims, timeout_ms)
+
+        def refuse_missing(key: str) -> NoReturn:
+            backend.require_versions(transaction)
+            raise unique.duplicate(values[key], claims[values[key]], others[key].id)
+
+        checker = _Checker(router, database, others, refuse_missing)
+        unique.check(lambda query: checker.ask(query.body), backend, rules, transaction, claims, timeout_ms)
         index = exchange.extend_if_late(earlier, index)
         results = write()
         written = {
@@ -151,10 +148,42 @@ class _Exchange:
         body = msgspec.json.encode({"Commands": commands, "TransactionMode": "ClusterWide"})
         return int(self._router.send(Call("POST", path, body))[0].json()["TransactionIndex"])
 
-    def ask(self, query: bytes, wanted: Node | None) -> bytes:
-        """wanted: the node that is known to have the earlier writes."""
-        call = Call("POST", database_path(self._database, "/queries"), query, self._router.options.timeout_ms)
-        reply, node = self._router.send(call)
-        if wanted not in (None, node):
-            raise RequestTimeout("a node failed while a unique value was being checked. Retry the write.")
-        return reply.body
+
+class _Checker:
+    """Sends the queries for the owners of values, and takes only the response of a node that has the earlier writes."""
+
+    def __init__(
+        self, router: Router, database: str, earlier: dict[str, Reservation], refuse: Callable[[str], NoReturn]
+    ) -> None:
+        """refuse: is called with the key of a reservation whose write the node lacks."""
+        self._router = router
+        self._database = database
+        self._earlier = earlier
+        self._refuse = refuse
+        self._node: Node | None = None  # that is known to have them
+
+    def ask(self, query: bytes) -> bytes:
+        """Return the response to a query. The router may change nodes at any time, as it does in a resharding."""
+        options = self._router.options
+        call = Call("POST", database_path(self._database, "/queries"), query, options.timeout_ms)
+        deadline_ms = _clock.monotonic_ms() + options.timeout_ms
+        while True:
+            if self._earlier and self._node is None:
+                self._node = self._check_node()
+            reply, node = self._router.send(call)
+            if self._node in (None, node):
+                return reply.body
+            self._node = None
+            if _clock.monotonic_ms() >= deadline_ms:
+                raise RequestTimeout("requests changed nodes while a unique value was being checked. Retry the write.")
+
+    def _check_node(self) -> Node:
+        """Return the node that takes requests now, and refuse the write unless that has the earlier ones."""
+        reply, node = self._router.send(Call("GET", database_path(self._database, "/stats", {"clusterWide": "true"})))
+        statistics = reply.json()
+        has = counts_of(statistics["DatabaseChangeVector"] or "")
+        has = merged(has, counts_of(statistics.get("ClusterWideChangeVector", "")))  # An older node has none.
+        for key, reservation in self._earlier.items():
+            if not covers(has, counts_of(reservation.change_vector)):
+                self._refuse(key)
+        return node

@@ -8,6 +8,7 @@ vector is not.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import closing
 from typing import Protocol
 
@@ -66,6 +67,15 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
     if changes:
         changes[-1].position = place
     return ChangePage(changes, place, False, first_etag)
+
+
+def common_position(positions: Sequence[str]) -> str:
+    """Return a position that counts only what all of these count. They are at the same etag of one instance."""
+    own_id, etag, *_ = positions[0].split("|")
+    _, vectors, skips = zip(*(_read(position, own_id) for position in positions), strict=True)
+    least = {id: min(vector.get(id, 0) for vector in vectors) for id in vectors[0]}
+    seen = {id: count for id, count in least.items() if count}
+    return f"{own_id}|{etag}|{_ending(seen, own_id, any(skips))}"
 
 
 def _concerns(item: StreamItem | Departure, collection: str | None) -> bool:

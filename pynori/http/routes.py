@@ -267,6 +267,7 @@ _ROWS: tuple[Route, ...] = (
     Route("POST", "/databases/{db}/bulk_insert", bulk_insert.post, WRITE, Body.STREAM, operation="bulk_insert"),
     Route("GET", "/databases/{db}/changes", changes.connect, READ),
     Route("GET", "/databases/{db}/changes/page", items.changes, READ),
+    Route("POST", "/databases/{db}/changes/page", items.changes_after_long_position, READ),
     Route("DELETE", "/databases/{db}/cmpxchg", compare_exchange.delete, WRITE),
     Route("GET", "/databases/{db}/cmpxchg", compare_exchange.get, READ),
     raw("PUT", "/databases/{db}/cmpxchg", compare_exchange.put, WRITE, "compare_exchange"),

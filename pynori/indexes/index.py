@@ -79,6 +79,8 @@ class WrittenSummary:
 class Index:
     """One index. `name` begins with `ReplacementOf/` while it is built beside the one that it will replace."""
 
+    is_built_anew = False  # a new copy of a shard is building it, and does so even if it is disabled
+
     def __init__(
         self,
         definition: Definition,
@@ -190,6 +192,11 @@ class Index:
         return "Faulty" if self.store is None else self.definition.type
 
     @property
+    def failure(self) -> str | None:
+        """Why it cannot answer queries, if that is so."""
+        return self.progress.failure if self.broken is None else self.broken
+
+    @property
     def state(self) -> str:
         """Normal, Disabled, Idle or Error."""
         if self.broken is not None or self.progress.failure is not None:
@@ -206,7 +213,9 @@ class Index:
     @property
     def is_enabled(self) -> bool:
         """Whether it follows the documents, or would if it were not paused."""
-        return self.store is not None and self.state in ("Normal", "Idle")
+        if self.store is None:
+            return False
+        return self.state in ("Normal", "Idle") or (self.is_built_anew and self.failure is None)
 
     @property
     def may_run(self) -> bool:
@@ -423,7 +432,7 @@ class Index:
                         return False
                     if not index.is_stale(cutoff, value_changes):
                         return True
-                    if index.state == "Error" or index.is_deleted:
+                    if (index.state == "Error" and not index.is_enabled) or index.is_deleted:
                         return False
                     await index.wait_moved()
         except TimeoutError:

@@ -8,7 +8,7 @@ Otherwise it lifts the fence, and tries again later.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import Any, Final
 
@@ -42,6 +42,7 @@ class Report(msgspec.Struct, frozen=True):
     last_etag: int
     fed: dict[str, int]  # by the name of each feed, the etag up to which its receiver has everything
     feed_failures: dict[str, str]
+    index_failures: dict[str, str]  # by the name of each index that cannot answer queries, the reason
     document_count: int
     size_bytes: int  # of its files
     used_bytes: int  # of the pages that hold its documents and their extensions
@@ -75,16 +76,29 @@ async def report_of(shards: Shards, group: Shard, node: str) -> Report:
 
 
 async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
-    """Raise NotReady unless a fence would probably be short."""
+    """Raise NotReady unless a fence would probably be short, and the targets have the indexes that work now."""
+    failed_indexes: set[str] = set()
     for source in shard_map.sources:
         if silent := [node for node in source.members if not shards.network.is_reachable(node)]:
             raise NotReady(f"node {', '.join(silent)} is a member of {source.title}, and does not respond")
         report = await report_of(shards, source, source.members[0])
         _check_fed(shard_map, source, report, NEARLY_CURRENT_ETAGS)
+        failed_indexes.update(report.index_failures)
     for target in shard_map.targets:
         if behind := [*target.topology["Promotables"], *target.topology["Rehabs"]]:
             raise NotReady(f"{target.title} is being copied to node {', '.join(behind)}")
     await together(_catch_up(shards, target, "", INDEX_WAIT_S) for target in shard_map.targets)
+    await together(_check_indexes(shards, target, failed_indexes) for target in shard_map.targets)
+
+
+async def _check_indexes(shards: Shards, target: Shard, failed_before: Collection[str]) -> None:
+    """Raise NotReady if an index has failed in a target, and not in the sources."""
+    report = await report_of(shards, target, target.members[0])
+    for name, why in report.index_failures.items():
+        if name not in failed_before:
+            raise NotReady(
+                f"{target.title} cannot build the index '{name}': {why}. Change or delete the index, or cancel."
+            )
 
 
 def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:

@@ -179,6 +179,8 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
     header.exact = <uint8_t>parts.exact
     header.timed = parts.order != NULL and parts.kind in (COMMAND_PUT, COMMAND_DELETE)
     header.flags = parts.flags & (ITEM_ARCHIVED | ITEM_REVERTED | ITEM_INTERIM)
+    if parts.kind == COMMAND_EXTEND:
+        header.flags |= parts.flags & ITEM_RESOLVED
     if parts.from_index:
         header.flags |= ITEM_FROM_INDEX
     record_write(records, &header, expected_entries, source_entries, id, key, parts.collection, collection_key,
@@ -394,6 +396,7 @@ cdef class Batch:
         """Change extensions of an id, as `payload` says in the kind's own format.
 
         refuses_first: the command refuses nothing after its first write. grows: it is refused while the disk is full.
+        With ITEM_RESOLVED in `flags`, it ends one row of a deleted document instead (`orphan_drop` of the writer).
         Raises: InvalidArgument, TooLarge; nothing is added then.
         """
         cdef ExtensionOrder order = ExtensionOrder(extension_kind(kind), refuses_first)

@@ -18,7 +18,8 @@ from pynori_core.documents cimport (
     ITEM_HAS_ATTACHMENTS, ITEM_HAS_REVISIONS, ITEM_INTERIM, ITEM_KINDS, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES,
     KINDS, TABLES_FORMAT_EXTENDED, VECTOR_ENTRIES_MAX, Command, CommandFailure, ExtensionOrder, ExtensionWalk, Item,
     ResultHeader, VectorEntry, VersionOrder, builder_borrow, builder_return, conflict_read, document_relist,
-    extension_next, extension_resume, extensions_alive, item_decode, item_vector, key_order, sole_kind, vector_etag,
+    extension_find, extension_next, extension_resume, extensions_alive, item_decode, item_vector, key_order, sole_kind,
+    vector_etag,
 )
 from pynori_core.encoding cimport (
     BlittableValue, Builder, blittable_count, blittable_property, blittable_root, builder_array_begin,
@@ -294,7 +295,7 @@ cdef int owner_drop(Writer* writer, Owner* owner, bint own_only) noexcept nogil:
         code = OK
         while code == OK:
             code = extension_next(&walk)
-            if code == OK and (not own_only or is_own_row(writer, &walk.item)):
+            if code == OK and (not own_only or is_own_row(writer, &walk.item) or is_inherited_row(writer, &walk.item)):
                 extension_resume(&walk)
                 code = owner_drop_row(writer, owner, &walk.item)
         if code != E_NOT_FOUND:
@@ -306,6 +307,14 @@ cdef bint is_own_row(Writer* writer, const Item* item) noexcept nogil:
     """Whether this instance wrote it, or a part of what it was merged of."""
     cdef uint64_t own = vector_etag(item.vector, item.header.vector_count, writer.tables.database_id)
     return item.header.vector_count == 0 or own == item.etag or (own and item.header.flags & ITEM_RESOLVED)
+
+
+cdef bint is_inherited_row(Writer* writer, const Item* item) noexcept nogil:
+    """Whether a shard ends it for a writer that a resharding may have replaced.
+
+    The shard has everything up to this row, so a later document that the row belongs to would be here.
+    """
+    return writer.tables.buckets != NULL and was_brought(writer, item.vector, item.header.vector_count)
 
 
 cdef int owner_drop_row(Writer* writer, Owner* owner, const Item* item) noexcept nogil:
@@ -323,6 +332,24 @@ cdef int owner_drop_row(Writer* writer, Owner* owner, const Item* item) noexcept
     if code == OK:
         code = item_decode(writer_txn(writer), item.etag, &row, &copy)
     return code if code != OK else HOOKS[kind].drop(writer, owner, &copy)
+
+
+cdef int orphan_drop(Writer* writer, Owner* owner, uint8_t kind, const uint8_t* payload, size_t size) noexcept nogil:
+    """End one row if it is unchanged and its document is deleted. payload: the row's etag (u64) and its name."""
+    cdef uint64_t etag
+    cdef Subject subject
+    cdef Item item
+    if size < sizeof(etag) or not KINDS[kind].owned:
+        return E_INVALID
+    memcpy(&etag, payload, sizeof(etag))
+    cdef int code = owner_subject(writer, owner, &subject)
+    if code != OK or not subject.found or subject.exists or subject.conflicted:
+        return code
+    code = extension_find(&writer.tables, kind, owner.key, owner.key_size, payload + sizeof(etag), size - sizeof(etag),
+                          &item)
+    if code == OK and item.etag == etag and item.body_size:
+        return owner_drop_row(writer, owner, &item)
+    return OK if code == E_NOT_FOUND else code
 
 
 # ---- what waits for the end of a frame
@@ -370,6 +397,10 @@ cdef int extension_execute(Writer* writer, const Command* command, Output* resul
     cdef int code = owner_open(writer, &owner, command.id, command.header.id_size)
     output_clear(&writer.answer)
     output_clear(&writer.scratch)
+    if command.header.flags & ITEM_RESOLVED:
+        code = code or orphan_drop(writer, &owner, order.kind, command.body + sizeof(ExtensionOrder),
+                                   command.header.body_size - sizeof(ExtensionOrder))
+        return code or result_nothing(command, results)
     if HOOKS[order.kind].execute == NULL:
         error_set(&failure.detail, E_INVALID, b"a %s has no commands", KINDS[order.kind].name)
         return E_INVALID

@@ -141,12 +141,19 @@ def cancel(view: View, fields: Fields, index: int) -> None:
 
 
 def release(view: View, fields: Fields, index: int) -> None:
-    """Delete an instance of a retired group. fields: name, group, node; covered, a vector that its successors have."""
+    """Delete an instance of a retired group.
+
+    fields: name, group, node, instance_id; covered, a vector that its successors have.
+    """
     record = view.get("records", fields["name"].lower())
     if record is None or group_id(record) != fields["group"] or fields["node"] not in instances(record):
         return
     if sharding.state_of(record) is not State.RETIRED:
         raise OperationFailed(f"{Shard.of(record).title} is not retired, so it must stay")
+    if instance_id := fields.get("instance_id"):  # the switch has not named an instance that was cut off
+        for successor in _map(view, fields["name"]).shards_with(Shard.of(record).buckets):
+            if instance_id not in successor.lineage:
+                _extend_lineage(view, successor, [instance_id], index)
     databases.delete(view, {"name": fields["name"], "nodes": [fields["node"]], "hard": False, "spared": []}, index)
     instance_files.note_unremoved(view, record, [fields["node"]], index, {fields["node"]: fields["covered"]})
 

@@ -16,10 +16,27 @@ from pynori.http.core.response import Response, json_response
 MESSAGE_PACK = b"application/msgpack"
 
 
+def position_of(request: Request) -> str | None:
+    """Return the position after which changes are wanted. None is now. Raises InvalidArgument."""
+    if request.flag("now"):
+        return None
+    if request.method != "POST":
+        return request.text("position")
+    position = request.json_object().get("Position")
+    if not isinstance(position, str):
+        raise InvalidArgument("the body must contain 'Position', a string")
+    return position
+
+
+async def changes_after_long_position(request: Request) -> Response:
+    """Return the changes after the `Position` in the body, which may be too long for a URL."""
+    return await changes(request)
+
+
 async def changes(request: Request) -> Response:
     """Return the changes after a position, or wait briefly for one (change feed)."""
     database = request.open_database().database
-    position = None if request.flag("now") else request.text("position")
+    position = position_of(request)
     collection = request.text("collection") or None
     wait_ms = request.number("waitms", 0, 0, limits.WATCH_WAIT_MS)
     etag, moved = database.last_etag, asyncio.Event()

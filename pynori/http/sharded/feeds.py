@@ -33,6 +33,7 @@ def _tcp_address(orchestrator: Orchestrator) -> Response:
 RULES: Rules = {
     "GET /changes": own(changes.connect, "each shard"),
     "GET /changes/page": own(watches.page, "each shard"),
+    "POST /changes/page": own(watches.page, "each shard"),
     "GET /info/tcp": own(_tcp_address, "orchestrator"),
     "DELETE /subscription-tasks": DEFINITION,
     "POST /subscription-tasks/state": DEFINITION,

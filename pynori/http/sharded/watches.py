@@ -22,10 +22,11 @@ from pynori_core.documents import id_bucket
 from pynori import limits
 from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import ALL_BUCKETS, BUCKET_COUNT, Buckets, Shard
-from pynori.documents.watching import SKIPS
+from pynori.documents.watching import SKIPS, common_position
 from pynori.documents.wire import ChangedDocument, ChangePage
 from pynori.errors import InvalidArgument
 from pynori.http.core.response import Response, json_response
+from pynori.http.handlers.items import position_of
 from pynori.http.sharded.orchestrator import Orchestrator
 from pynori.orchestrator.shards import together
 
@@ -46,7 +47,8 @@ class _Part:
 async def page(orchestrator: Orchestrator) -> Response:
     """Return the next changes of all shards, or wait briefly for one."""
     request = orchestrator.request
-    places = [(ALL_BUCKETS, None)] if request.flag("now") else parse_position(request.text("position"))
+    position = position_of(request)
+    places = [(ALL_BUCKETS, None)] if position is None else parse_position(position)
     wait_ms = request.number("waitms", 0, 0, limits.WATCH_WAIT_MS)
     parts = [
         _Part(shard, shared, place)
@@ -87,7 +89,8 @@ def _position(parts: Sequence[_Part]) -> str:
 async def _read(orchestrator: Orchestrator, part: _Part, wait_ms: int) -> ChangePage:
     start = {"now": "true"} if part.place is None else {"position": part.place}
     query = urlencode({**start, "collection": orchestrator.request.text("collection"), "waitMs": wait_ms})
-    page = msgspec.json.decode((await orchestrator.whole(part.shard, query=query)).body, type=ChangePage)
+    response = await orchestrator.whole(part.shard, method="GET", query=query, body=b"")
+    page = msgspec.json.decode(response.body, type=ChangePage)
     if part.buckets != part.shard.buckets:
         page.changes = [change for change in page.changes if sharding.contains(part.buckets, id_bucket(change.id))]
     return page
@@ -124,16 +127,23 @@ def _join(parts: list[_Part], pages: Sequence[ChangePage]) -> ChangePage:
             change.position = _position(parts)
             changes.append(change)
             size_bytes += len(change.document) + len(change.position)
-    parts[:] = _unite(parts)
-    return ChangePage(changes, _position(parts), any(page.has_more for page in pages), 0)
+    has_more = any(page.has_more for page in pages)
+    parts[:] = _unite(parts, has_more)
+    return ChangePage(changes, _position(parts), has_more, 0)
 
 
-def _unite(parts: Sequence[_Part]) -> list[_Part]:
-    """Return the parts with one in the place of those of a shard that have met at the same etag, and skip nothing."""
+def _unite(parts: Sequence[_Part], has_more: bool) -> list[_Part]:
+    """Return the parts with one in the place of those of a shard that have met at the same etag.
+
+    Parts that still skip stay apart until the end of the stream. They would skip for ever if they count an instance
+    that the shard's vector has not inherited, and every merge would then add to their number.
+    """
     united: list[_Part] = []
     for _, of_shard in itertools.groupby(parts, lambda part: part.shard.number):
         own = list(of_shard)
         places = [str(part.place).split("|") for part in own]
-        have_met = all(place[:2] == places[0][:2] and place[-1] != SKIPS for place in places)
-        united += [_Part(own[0].shard, own[0].shard.buckets, own[0].place)] if have_met else own
+        have_met = all(place[:2] == places[0][:2] and not (has_more and place[-1] == SKIPS) for place in places)
+        if have_met and len(own) > 1:
+            own = [_Part(own[0].shard, own[0].shard.buckets, common_position([str(part.place) for part in own]))]
+        united += own
     return united

@@ -8,6 +8,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from pynori.cluster.model import sharding
 from pynori.cluster.model.records import Record, values_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
@@ -50,6 +51,8 @@ class DatabaseIndexes(Indexes, Part):
     ) -> None:  # fmt: skip
         super().__init__(database, state.definitions, directory, threads, clock)
         self._followed = self._defined_by(record)
+        self._node_tag = state.node_tag
+        self._is_being_filled = _is_being_filled(record, state.node_tag)
         self._skipped_settings: list[str] = []
         self._other_shards = ShardIndexes(database, self._moved)
         self._stop_watching = state.compare_exchange.watch(values_id(record), self.values_changed)
@@ -65,6 +68,9 @@ class DatabaseIndexes(Indexes, Part):
         for each in self._skipped_settings:
             if each not in before:
                 log.warn("indexes", each, db=self._database.name)
+        self._is_being_filled = _is_being_filled(record, self._node_tag)
+        for index in self.all():
+            self._note_built(index)
         defined = self._defined_by(record)
         if defined != self._followed:
             self._followed = defined
@@ -124,7 +130,17 @@ class DatabaseIndexes(Indexes, Part):
                 return Attempts.of(index)
         return Attempts()
 
+    def _start(self, index: Index) -> None:
+        index.is_built_anew = index.is_built_anew or self._is_being_filled
+        super()._start(index)
+
+    def _note_built(self, index: Index) -> None:
+        """Let a disabled index stop, once a new copy of a shard is complete and the index has caught up with it."""
+        if index.is_built_anew and not self._is_being_filled and not index.is_stale():
+            index.is_built_anew = False
+
     def _follow(self, index: Index) -> None:
+        self._note_built(index)
         super()._follow(index)
         self._other_shards.check_errors(index, self._give_up)
 
@@ -156,3 +172,10 @@ class DatabaseIndexes(Indexes, Part):
     async def _reconcile_followed(self) -> None:
         with contextlib.suppress(DatabaseDoesNotExist):  # it was deleted meanwhile and is about to be closed
             await self.reconcile()
+
+
+def _is_being_filled(record: Record, node_tag: str) -> bool:
+    """Return whether a node's instance is a new copy of a shard, made by a resharding or a move."""
+    if not sharding.is_shard(record):
+        return False
+    return sharding.state_of(record) is sharding.State.FILLING or node_tag in record["Topology"]["Promotables"]

@@ -13,8 +13,9 @@ from pynori.errors import OperationFailed, WrongShard, with_our_errors
 from pynori.indexes.shard_loads import RULE
 from pynori.orchestrator.resharding import Report
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.parts.shard_feeds import feeds
+from pynori.server.parts.shard_feeds import feeds, successors
 from pynori.server.parts.tenants.size import pages_bytes
+from pynori.server.sharding.renewals import fetch_lost_expiries
 
 HEADS_PER_STEP = 2_000
 BARRIER = "shard/barrier"  # a position that is written to wait for the writes before it
@@ -40,6 +41,7 @@ async def report(opened: OpenDatabase) -> Report:
         last_etag=database.last_etag,
         fed={link.destination.name: link.accepted for link in links if link.confirmed_at is not None},
         feed_failures={link.destination.name: link.failure for link in links if link.failure},
+        index_failures={index.name: why for index in opened.indexes.all() if (why := index.failure)},
         document_count=database.document_count(),
         size_bytes=database.size_bytes(),
         used_bytes=pages_bytes(database.store.environment()),
@@ -95,4 +97,11 @@ async def release_if_done(opened: OpenDatabase, shard_map: ShardMap, state: Clus
     wanted = feeds(shard_map, opened.name, state.node_tag, state.node_urls(state.url))
     if shard_map.lost or any(accepted.get(destination, -1) < database.last_etag for destination in wanted):
         return
-    await state.sharded.propose("release", name=opened.name, group=opened.group_id, node=state.node_tag, covered=vector)
+    last_etag, instance = database.last_etag, opened.shard.instance
+    assert instance is not None
+    for successor in successors(shard_map, instance.shard):
+        await fetch_lost_expiries(database, instance.shards, instance.shard, successor)
+    if database.last_etag != last_etag:
+        return
+    fields = {"name": opened.name, "group": opened.group_id, "node": state.node_tag, "instance_id": database.id}
+    await state.sharded.propose("release", **fields, covered=vector)

@@ -28,7 +28,7 @@ from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard import ShardHost
-from pynori.server.sharding import balancer, hand_over, kept_folders, metrics
+from pynori.server.sharding import balancer, hand_over, kept_folders, metrics, orphans, renewals
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
 from pynori.server.sharding.network import ShardNetwork
@@ -47,6 +47,7 @@ class ShardingService(Service):
         self.calls.register("report", hand_over.report, Needs.OPEN)
         self.calls.register("index output", hand_over.index_output, Needs.OPEN)
         self.calls.register("take over", hand_over.take_over, Needs.OPEN)
+        self.calls.register(renewals.CALL, renewals.serve, Needs.OPEN)
         self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
         self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer)
@@ -59,6 +60,7 @@ class ShardingService(Service):
         self._tasks = Tasks()
         self._has_shards = asyncio.Event()
         self._driven: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding
+        self._ending_orphans: dict[str, asyncio.Task[None]] = {}  # by the name of the group
         self._retired_at: dict[str, float] = {}  # by the id of the group
         self._past_operations: deque[tuple[str, Operations]] = deque(maxlen=PAST_OPERATIONS_MAX)
         self.host = databases.shard_host = ShardHost(self.network, rand)
@@ -124,6 +126,7 @@ class ShardingService(Service):
                 await asyncio.sleep(LOOK_S)
                 self._drive_reshardings()
                 await self._release_retired()
+                self._end_orphans()
         finally:
             await self._tasks.cancel()
 
@@ -156,6 +159,19 @@ class ShardingService(Service):
                 self._past_operations.append((shard_map.id, opened.operations))
             with suppress(PynoriError, OSError):  # the next look tries again
                 await hand_over.release_if_done(opened, shard_map, self._state)
+
+    def _end_orphans(self) -> None:
+        """Have the instances whose ancestors are gone look for orphans. After a failure, the next look starts again."""
+        running = self._ending_orphans = {name: task for name, task in self._ending_orphans.items() if not task.done()}
+        for shard_map in self._state.sharded.all():
+            for opened in self.local_instances(shard_map.name):
+                shard = shard_map.group(opened.name)
+                if shard is None or opened.name in running or self._state.node_tag not in shard.members:
+                    continue
+                with suppress(PynoriError):  # it is being closed
+                    if orphans.is_due(opened.database, shard, shard_map):
+                        ending = orphans.end_inherited(opened.database, shard.lineage)
+                        running[opened.name] = self._tasks.start(f"orphans of {opened.name}", ending)
 
     async def close(self) -> None:
         """Close the connections to other nodes. The databases have finished their batches by now."""

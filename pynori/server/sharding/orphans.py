@@ -1,0 +1,82 @@
+"""Ends the counters, time series and attachments that replaced shards have left on deleted documents.
+
+When a deletion meets a concurrent change of an extension, the instance that wrote the extension ends it, once it gets
+the tombstone. A retired instance gets nothing, so its successors do that for it. They wait until all retired instances
+have sent everything, because until then a row may belong to a later document of that id that is still on its way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection
+from contextlib import closing, suppress
+from typing import Final
+
+from pynori_core.documents import Batch, StreamItem
+
+from pynori.cluster.model import sharding
+from pynori.cluster.model.sharding import Shard, ShardMap, State
+from pynori.documents.database import Database
+from pynori.documents.kinds import Flag, Kind
+from pynori.documents.wire import counts_of
+from pynori.errors import PynoriError
+
+DONE_MARK: Final = "shard/orphans ended"  # a position
+KINDS: Final = (Kind.ATTACHMENT, Kind.COUNTER, Kind.SERIES, Kind.SEGMENT)
+OWNERS_PER_STEP: Final = 1_000
+ROWS_PER_BATCH: Final = 1_000
+
+
+def is_due(database: Database, shard: Shard, shard_map: ShardMap) -> bool:
+    """Return whether an instance has yet to look for orphans, and has all that its ancestors have written."""
+    if shard.state is not State.SERVING or not shard.lineage or database.position(DONE_MARK):
+        return False
+    retired = (group for group in shard_map.groups if group.state is State.RETIRED)
+    return not any(sharding.intersection(group.buckets, shard.buckets) for group in retired)
+
+
+async def end_inherited(database: Database, lineage: Collection[str]) -> None:
+    """End the orphans for which no other instance is responsible, and note that this is done.
+
+    If the instance is closed, replaced or out of space meanwhile, the work is still due afterwards.
+    """
+    with suppress(PynoriError):
+        await _end_all(database, {*lineage, database.id})
+
+
+async def _end_all(database: Database, writers: Collection[str]) -> None:
+    for kind in KINDS:
+        after: str | None = ""
+        while after is not None:
+            rows, after = await asyncio.to_thread(_next_orphans, database, kind, after, writers)
+            for start in range(0, len(rows), ROWS_PER_BATCH):
+                await database.submit_accepted(_ending(database, kind, rows[start : start + ROWS_PER_BATCH]))
+    batch = database.batch()
+    batch.set_position(DONE_MARK, 1)
+    await database.submit_here(batch, is_accepted=True)
+
+
+def _next_orphans(
+    database: Database, kind: Kind, after: str, writers: Collection[str]
+) -> tuple[list[StreamItem], str | None]:
+    """Return the orphans of some ids behind `after`, and the last of those ids, or None at the end. Blocks."""
+    received = counts_of(database.change_vector)  # before the snapshot, which then has all of it
+
+    def is_final(row: StreamItem) -> bool:
+        """Whether a document that the row's writers have given it to would be here by now."""
+        return all(id in writers or etag <= received.get(id, 0) for id, etag in counts_of(row.change_vector).items())
+
+    with closing(database.snapshot()) as snapshot:
+        ids = snapshot.extension_owners(kind, after, OWNERS_PER_STEP)
+        deleted = [id for id in ids if (newest := snapshot.newest(id)) is not None and newest.kind == "TOMBSTONE"]
+        rows = [row for id in deleted for row in snapshot.extensions(kind, id, bodies=False) if is_final(row)]
+    return rows, ids[-1] if ids else None
+
+
+def _ending(database: Database, kind: Kind, rows: list[StreamItem]) -> Batch:
+    """Return the commands that end rows. The writer leaves one that has changed, or that has a document again."""
+    batch = database.batch()
+    batch.flags = Flag.RESOLVED
+    for row in rows:
+        batch.extend(kind, row.id, row.etag.to_bytes(8, "little") + row.name, grows=False)
+    return batch

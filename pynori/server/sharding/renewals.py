@@ -1,0 +1,70 @@
+"""Lets a retired instance save the extensions of a document that it renewed while another instance expired it.
+
+The write wins against the expiry. The instance that has the extensions writes them again when it gets their deletions,
+and so they return to the others. No link leads to a retired instance, so it fetches those deletions before it goes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing
+from typing import Final
+
+from pynori_core.documents import Batch, DocumentSnapshot, StreamItem, id_bucket
+from pynori_core.tools import digest_row
+
+from pynori.cluster.model import sharding
+from pynori.cluster.model.sharding import Buckets, Shard
+from pynori.documents.database import Database
+from pynori.documents.export.frames import add_items, frame_item
+from pynori.documents.kinds import Kind
+from pynori.errors import with_our_errors
+from pynori.orchestrator.shards import Instance, Shards
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.sharding.orphans import KINDS
+
+CALL: Final = "lost expiries"
+EXPIRED: Final = 1  # the flag of an extension's deletion that an expiry has made
+ROWS_PER_STEP: Final = 5_000
+
+
+async def fetch_lost_expiries(database: Database, shards: Shards, retired: Shard, successor: Shard) -> None:
+    """Apply the deletions of extensions that a successor has of expiries which have lost against a write.
+
+    The successor must have all documents of this instance. What is written again has yet to be sent to it.
+    """
+    instance = Instance.of(successor, successor.members[0])
+    for kind in KINDS:
+        etag = 0
+        while etag is not None:
+            items, etag = await shards.network.send(instance, CALL, (int(kind), etag, retired.buckets))
+            if items:
+                batch = Batch()
+                with_our_errors(add_items)(batch, items)
+                await database.apply_batch(batch)
+
+
+async def serve(opened: OpenDatabase, kind: int, etag: int, buckets: Buckets) -> tuple[list[bytes], int | None]:
+    """Return such deletions among some rows behind an etag, and the etag at which to go on, or None at the end."""
+    return await asyncio.to_thread(_next_deletions, opened.database, Kind(kind), etag, sharding.union([buckets]))
+
+
+@with_our_errors
+def _next_deletions(database: Database, kind: Kind, etag: int, buckets: Buckets) -> tuple[list[bytes], int | None]:
+    with closing(database.snapshot()) as snapshot:
+        _, deletion_count, _ = snapshot.extension_counts(kind)
+        rows = snapshot.extensions_since(kind, etag, ROWS_PER_STEP, False) if deletion_count else []
+        expired = (row for row in rows if row.item_flags & EXPIRED and not row.body_size)
+        lost = (row for row in expired if sharding.contains(buckets, id_bucket(row.id)) and _is_alive(snapshot, row.id))
+        items = [_frame_item(snapshot, kind, row) for row in lost]
+    return items, rows[-1].etag if len(rows) == ROWS_PER_STEP else None
+
+
+def _is_alive(snapshot: DocumentSnapshot, id: str) -> bool:
+    newest = snapshot.newest(id)
+    return newest is not None and newest.kind != "TOMBSTONE"
+
+
+def _frame_item(snapshot: DocumentSnapshot, kind: Kind, row: StreamItem) -> bytes:
+    _, ticks, _ = digest_row(snapshot, row.etag) or (0, 0, b"")
+    return frame_item(kind, row.id, row.name, b"", row.change_vector, row.collection, ticks, EXPIRED)
