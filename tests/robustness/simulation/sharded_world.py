@@ -99,13 +99,14 @@ class ShardedWorld(World):
 
     def _aim(self, within_s: float) -> None:
         """Sometimes begin a fault soon."""
-        if self._chance.random() < AIMED_SHARE:
+        if self._is_working and self._chance.random() < AIMED_SHARE:
             self.time.after(self._chance.random() * within_s, lambda: None if self.is_quiet else self.faults.strike())
 
     def _hand_over(self, tag: str) -> None:
         """The leader is about to propose that a node loses a shard to another."""
         giver = next((node for node in self.nodes if node.tag == tag), None)
-        if giver is None or self.is_quiet or self._isolated_until or not self.plan.isolates:
+        may_isolate = self._is_working and self.plan.isolates and not self.is_quiet and not self._isolated_until
+        if giver is None or not may_isolate:
             self._aim(PROPOSAL_S)
             return
         self._isolated_until = self.time.now + ISOLATION_S
