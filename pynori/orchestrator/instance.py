@@ -155,6 +155,7 @@ class ShardInstance:
     async def close(self) -> None:
         self._is_closed = True
         self._succession.close()
+        self._locks.close()
         self._lift_fence()
         if self._work:
             _, running = await asyncio.wait(self._work, timeout=CLOSE_S_MAX)
@@ -201,6 +202,9 @@ class ShardInstance:
         if stays_within(batch, None) or not self._is_sharded:
             await self.wait_for_locks(batch)
             return await self._database.submit_here(batch, is_accepted)
+        if self._is_closed:
+            # The instance that replaces this one serves only after this one has closed, which waits for this write.
+            self._refuse_if_leaving()
         split = Split(batch, self.shards.map, "" if self.is_leaving else self.shard.group_id, self._rand)
         if not split.foreign:
             return await self._write_here(batch, is_accepted)

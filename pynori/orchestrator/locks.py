@@ -10,7 +10,7 @@ from collections.abc import Iterable
 
 from pynori_core.documents import Batch, batch_keys
 
-from pynori.errors import ShardUnavailable
+from pynori.errors import DatabaseClosed, ShardUnavailable
 from pynori.limits import SHARD_LOCK_WAIT_MS_MAX
 
 
@@ -31,11 +31,12 @@ class Lock:
 class Locks:
     """The locks that are held. Belongs to one event loop."""
 
-    __slots__ = ("_by_key", "_with_prefixes")
+    __slots__ = ("_by_key", "_is_closed", "_with_prefixes")
 
     def __init__(self) -> None:
         self._by_key: dict[bytes, Lock] = {}
         self._with_prefixes: list[Lock] = []
+        self._is_closed = False
 
     def __bool__(self) -> bool:
         return bool(self._by_key or self._with_prefixes)
@@ -63,6 +64,8 @@ class Locks:
         Nobody waits for a lock that is overdue, because patches are written in turn, and would hold each other up.
         """
         while (blocker := self.blocker_of(wanted)) is not None:
+            if self._is_closed:
+                raise DatabaseClosed("the shard is being closed while a document is locked. Nothing was written.")
             try:
                 async with asyncio.timeout_at(min(deadline, blocker.taken_at + SHARD_LOCK_WAIT_MS_MAX / 1_000)):
                     await blocker.released.wait()
@@ -71,6 +74,12 @@ class Locks:
                     "a document is locked by a batch over several shards, which waits for "
                     f"node {blocker.owner}. Nothing was written."
                 ) from None
+
+    def close(self) -> None:
+        """Have all who wait raise DatabaseClosed. A closing instance takes no calls, so its intents do not end."""
+        self._is_closed = True
+        for lock in (*self._by_key.values(), *self._with_prefixes):
+            lock.released.set()
 
     def take(self, lock: Lock) -> None:
         """Hold a lock that nothing blocks."""

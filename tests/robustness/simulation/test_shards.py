@@ -87,3 +87,10 @@ def test_a_batch_that_is_half_applied_for_lack_of_a_stored_intent_is_found() -> 
     crashing = replace(LOSING, factor=1, rule="none", loses_node=False, armed=("kill",), faults_per_s=1.0)
     with mock.patch.object(Intents, "_note_batch", mock.AsyncMock(side_effect=lambda intent: Batch())):
         assert is_found(crashing)
+
+
+def test_writes_that_wait_do_not_hold_up_the_instance_that_a_shard_leaves() -> None:
+    """In this history it closes while one write waits for its successor, and later while one waits for a lock."""
+    result = run(1159)
+    assert not result.failure
+    assert not result.plan.armed and result.counts["move"]
