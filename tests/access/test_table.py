@@ -33,7 +33,7 @@ UNUSUAL = {
         "POST ~/attachments, POST ~/attachments/bulk, POST ~/docs, POST ~/docs/versions, POST ~/indexes/has-changed, "
         "POST ~/multi_get, POST ~/queries, POST ~/smuggler/export, POST ~/streams/queries, "
         "POST ~/subscriptions/try, POST ~/queries/check, "
-        "POST ~/queries/page, POST ~/queries/values, "
+        "POST ~/changes/page, POST ~/queries/page, POST ~/queries/values, "
         "PUT /kv/{key}, DELETE /kv/{key}, POST /admin/alerts/dismiss, POST /session, "
         "POST ~/schema-validation/validate, "
         "POST /admin/backup-task/delay, POST /admin/replication/conflicts/solver"  # their handlers ask for more

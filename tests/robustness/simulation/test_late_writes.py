@@ -83,6 +83,8 @@ def test_late_writes_end_and_keep_extensions_as_in_an_unsharded_database(cluster
     db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2, replicationFactor=1)
     sharded = cluster.leader.state.sharded
     advance_until(cluster, lambda: sharded.get(NAME).resharding is None and db.load("renewed/late") is None)
+    # Until it is deleted, the other retired instance would pass the deletions on.
+    advance_until(cluster, lambda: cluster.nodes[0].find(NAME) is None)
 
     cluster.nodes[1].restart()
     advance_until(cluster, lambda: len(sharded.get(NAME).groups) == 2)
