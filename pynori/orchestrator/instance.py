@@ -156,6 +156,7 @@ class ShardInstance:
         self._is_closed = True
         self._succession.close()
         self._locks.close()
+        self.copies.close()
         self._lift_fence()
         if self._work:
             _, running = await asyncio.wait(self._work, timeout=CLOSE_S_MAX)

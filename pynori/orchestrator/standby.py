@@ -131,6 +131,9 @@ class Copies(HeldParts):
         if self._locks:
             await self._locks.wait_until_free(Lock(batch), deadline)
 
+    def close(self) -> None:
+        self._locks.close()
+
     # ---- the life of a copy
 
     async def take(self, stored: StoredPart, batch: Batch, etag: int) -> None:
