@@ -16,7 +16,9 @@ def serving(db):
 
 def fill(db, megabytes):
     generator = random.Random(1)
-    db.store({f"things/{number}": {"Text": generator.randbytes(1_000).hex()} for number in range(megabytes * 500)})
+    for first in range(0, megabytes * 500, 500):  # a rate limit holds between transactions
+        numbers = range(first, first + 500)
+        db.store({f"things/{number}": {"Text": generator.randbytes(1_000).hex()} for number in numbers})
 
 
 @pytest.fixture

@@ -67,7 +67,8 @@ def test_a_part_of_the_kept_folders_is_not_taken_for_the_whole(cluster):
 
 def test_the_incomplete_copies_of_a_conversion_are_not_kept(cluster):
     db = cluster.create()
-    db.store({f"things/{number}": {"Text": "x" * 5_000} for number in range(800)})
+    for batch in range(4):  # the rate limit holds between transactions
+        db.store({f"things/{batch}-{number}": {"Text": "x" * 5_000} for number in range(100)})
     db.server.ask("POST", "/admin/resharding/divide", name=db.name, shards=2, bytesPerSecond=1_000)
     wait_until(lambda: db.status()["Resharding"]["Processed"])
     delete(db, hard=False)
