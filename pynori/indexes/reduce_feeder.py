@@ -141,7 +141,7 @@ class StaticReduceFeeder(GroupFeeder):
         for group, rows in self._part_rows.of_each(groups, reduced):
             row, error = None, group.error
             try:
-                row = None if group.result is None else self._reducer.complete(group.result)
+                row = None if group.result is None else self._reducer.complete(group.result, rows)
             except PynoriError as failure:
                 error = str(failure)
             has_entries = self._group(writer, group, row, error, result)

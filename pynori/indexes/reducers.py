@@ -56,8 +56,11 @@ class Reducer(Protocol):
 
     def reduce(self, jobs: Jobs) -> list[bytes | BaseException]: ...
 
-    def complete(self, part: bytes) -> bytes:
-        """Return the result of a group from the row that `native_part` or `reduce` made. Raises PynoriError."""
+    def complete(self, reduced: bytes, part: Sequence[bytes]) -> bytes:
+        """Return the result of a group. Raises PynoriError.
+
+        `reduced` is the row that `native_part` or `reduce` made. `part` has that row, or the rows that it was made of.
+        """
         ...
 
     def try_each(self, groups: Sequence[list[bytes]]) -> list[bytes | None]:
@@ -99,7 +102,7 @@ class LinqReducer:
             field.kind == "key" or (field.kind, field.source) == ("sum", field.name)
             for field in self._reduce.aggregates
         ]
-        self.takes_own_results = self.fans_out or (bool(are_plain) and all(are_plain))
+        self.takes_own_results = self.fans_out or (self._reduce.keeps_key and all(are_plain))
 
     def rows(self, programs: Sequence[Program]) -> ProgramRows | None:
         return ProgramRows(programs, self._reduce.key_program, encode)
@@ -116,9 +119,9 @@ class LinqReducer:
     def reduce(self, jobs: Jobs) -> list[bytes | BaseException]:
         raise AssertionError("a reduce in C# is native")
 
-    def complete(self, part: bytes) -> bytes:
+    def complete(self, reduced: bytes, part: Sequence[bytes]) -> bytes:
         try:
-            results = self._reduce.program.documents([Document.from_bytes(part)])
+            results = self._reduce.program.documents(list(map(Document.from_bytes, part)))
         except EngineError as error:
             raise from_engine(error) from error
         if len(results) != 1:
@@ -180,8 +183,8 @@ class ScriptReducer:
         nothing = OperationFailed("the reduce must return an object")
         return [nothing if each is None else each for each in self._reduce.reduce_batch([rows for _, rows in jobs])]
 
-    def complete(self, part: bytes) -> bytes:
-        return part
+    def complete(self, reduced: bytes, part: Sequence[bytes]) -> bytes:
+        return reduced
 
     def try_each(self, groups: Sequence[list[bytes]]) -> list[bytes | None]:
         return [result if isinstance(result, bytes) else None for result in self._reduce.reduce_batch(groups)]

@@ -66,6 +66,13 @@ class ReduceDefinition:
     keeps_rows: bool = False
     has_marks: bool = False
 
+    @property
+    def keeps_key(self) -> bool:
+        """Whether its text shows that a result has the key of its rows, because it copies the key's fields."""
+        names = [name for name, _ in self.key.fields] if isinstance(self.key, tree.Record) else [""]
+        copies = (Aggregate(field, "key", name) for field, name in zip(self.key_fields, names, strict=False))
+        return bool(self.key_fields) and all(copy in self.aggregates for copy in copies)
+
 
 class ReduceLowering(ChainLowering):
     """One reduce."""

@@ -98,6 +98,18 @@ def test_a_reduce_that_cannot_take_its_own_results_is_right_for_small_groups(pai
     assert same_query(pair, "from index Votes0 where Kind = 2")["Results"][0]["Value"] == 30
 
 
+def test_a_reduce_by_a_computed_key_does_not_compute_it_twice(pair):
+    pair.store({f"sizes/{number}": {"Size": number} for number in range(40)}, "Sizes")
+    keys = [("r.Size / 10", "g.Key"), ("new { Tens = r.Size / 10 }", "g.Key.Tens")]
+    for number, (key, field) in enumerate(keys):
+        fields = f"Size = {field}, Count = g.Sum(x => x.Count)"
+        reduce = f"from r in results group r by {key} into g select new {{ {fields} }}"
+        define(pair, f"Tens{number}", "from s in docs.Sizes select new { s.Size, Count = 1 }", reduce)
+        groups = same_query(pair, f"from index Tens{number} order by Size as long")["Results"]
+        assert [(group["Size"], group["Count"]) for group in groups] == [(tens, 10) for tens in range(4)]
+        assert len(same_query(pair, f"from index Tens{number} where Size = 2")["Results"]) == 1
+
+
 def test_a_reduce_that_fails_only_for_the_whole_group_is_an_error_of_the_index(cluster, pair):
     loads = {pair.sharded.id_in(shard, "loads/"): {"Kind": 0, "Weight": 4} for shard in range(3)}
     pair.store(loads | {f"loads/light{kind}": {"Kind": kind, "Weight": 1} for kind in range(1, 9)}, "Loads")
