@@ -15,6 +15,7 @@ from pynori_core.base import EngineError
 from pynori_core.encoding import FLAGS, Document, JsonCodec
 
 from pynori.documents.extension_lists import CARRIES, list_members
+from pynori.documents.neighbours import ForeignDocument
 from pynori.errors import PynoriError, from_engine
 from pynori.js.bridge import Write
 from pynori.js.engine import Program
@@ -134,7 +135,7 @@ class PatchResult:
     loads: Sequence[str] = ()
     written: CommandResult | None = None
     # Reads a document from the database that has written this one.
-    read: Callable[[str], StoredDocument | None] | None = None
+    read: Callable[[str], StoredDocument | ForeignDocument | None] | None = None
 
     def complete(self, written: CommandResult, read: Callable[[str], StoredDocument | None] | None = None) -> None:
         """Take over the id, change vector and date that the write of the document, or of an extension, gave it."""
@@ -166,7 +167,13 @@ class PatchResult:
         lists = list_members(source_of_lists) if has_lists and source_of_lists else None
         return with_metadata(self.document, self.written, lists)
 
-    def _read_stored(self) -> StoredDocument | None:
+    @property
+    def may_have_new_lists(self) -> bool:
+        """Whether only the stored document can tell its attachments, counters and time series."""
+        has_lists = self.written is not None and CARRIES.search(self.written.flags) is not None
+        return has_lists and self.document is not None and not self.keeps_lists
+
+    def _read_stored(self) -> StoredDocument | ForeignDocument | None:
         try:
             return None if self.read is None else self.read(self.id)
         except PynoriError:  # for example, the database was closed after the write

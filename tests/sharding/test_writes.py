@@ -104,6 +104,14 @@ def test_a_script_writes_documents_of_other_shards(db):
     assert db.load(third) is None
 
 
+def test_a_patched_document_of_another_shard_is_returned_with_its_new_counters(db):
+    ids = [db.id_in(shard) for shard in range(2)]
+    db.store({id: {} for id in ids})
+    patch = {"Script": "this.Seen = true; incrementCounter(this, 'Likes', 1)"}
+    results = db.save(*({"Type": "PATCH", "Id": id, "Patch": patch, "ReturnDocument": True} for id in ids))
+    assert [result["ModifiedDocument"]["@metadata"]["@counters"] for result in results] == [["Likes"]] * 2
+
+
 def test_deletion_by_prefix_reaches_all_shards(db):
     ids = one_id_per_shard(db)
     db.store({id: {} for id in [*ids, "kept/1"]})

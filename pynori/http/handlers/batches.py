@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import dataclass, fields, replace
 from functools import partial
 from itertools import islice
@@ -279,12 +279,22 @@ async def post_waiting(waits: Waits, deferred: Deferred) -> Response:
         recovered: Response = await deferred.recover(error)
         return recovered
     await waits.run(results)
+    if waits.opened.shard.instance is not None:
+        await fetch_patched_elsewhere(waits.opened.database, results)
     render: Callable[[Any], Response] = deferred.render
     if len(results) <= GIL_STEP_ITEMS and sum(map(patched_size_bytes, results)) <= LOOP_BODY_SIZE_BYTES_MAX:
         return render(results)
     response = await asyncio.to_thread(render, results)
     await asyncio.to_thread(let_go, results)
     return response
+
+
+async def fetch_patched_elsewhere(database: Database, results: Sequence[object]) -> None:
+    """Fetch the documents of other shards whose extensions a patch may have changed, for `modified_document`."""
+    for result in results:
+        if isinstance(result, PatchResult) and result.may_have_new_lists and not database.holds(result.id):
+            with suppress(PynoriError):  # the batch is stored, so the lists from before it must do
+                result.read = {result.id: await database.fetch(result.id)}.get
 
 
 def patched_size_bytes(result: object) -> int:
