@@ -24,6 +24,7 @@ def test_a_new_database_gets_all_kept_shards(cluster):
     db.store({f"things/{number}": {} for number in range(30)})
     db.reshard("split", shard=1)
     delete(db, hard=False)
+    wait_until(lambda: not folder_of(cluster, db, 1).exists())  # no later database may find the replaced shard
 
     db.server.ask("PUT", "/admin/databases", {"Sharding": {"Shards": {"0": {}, "1": {}}}}, name=db.name)
 
@@ -33,6 +34,13 @@ def test_a_new_database_gets_all_kept_shards(cluster):
     db.server.ask("PUT", "/admin/databases", {}, name=db.name)
     db.reshard("divide", shards=2)
     assert [shard["Number"] for shard in db.status()["Shards"] if shard["State"] == "Serving"] == [5, 6]
+
+
+def test_the_kept_folder_of_an_unsharded_database_is_not_ignored(cluster):
+    db = cluster.create()
+    delete(db, hard=False)
+    with pytest.raises(Refused, match="has left its folder on node A"):
+        db.server.ask("PUT", "/admin/databases", {"Sharding": {"Shards": {"0": {}, "1": {}}}}, name=db.name)
 
 
 def test_batches_are_whole_in_the_folders_that_are_kept_under_load(cluster):
@@ -70,6 +78,10 @@ def test_the_incomplete_copies_of_a_conversion_are_not_kept(cluster):
     for batch in range(4):  # the rate limit holds between transactions
         db.store({f"things/{batch}-{number}": {"Text": "x" * 5_000} for number in range(100)})
     db.server.ask("POST", "/admin/resharding/divide", name=db.name, shards=2, bytesPerSecond=1_000)
-    wait_until(lambda: db.status()["Resharding"]["Processed"])
+
+    def copies():
+        return [path for node in cluster.nodes for path in node.directory.glob(f"Databases/{db.name}$*")]
+
+    wait_until(lambda: len(copies()) == 2)
     delete(db, hard=False)
-    wait_until(lambda: not [path for node in cluster.nodes for path in node.directory.glob(f"Databases/{db.name}$*")])
+    wait_until(lambda: not copies())  # the other nodes follow a moment after the response

@@ -37,6 +37,7 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
     names = [record["DatabaseName"] for record in groups]
     if groups and not fields["hard"]:
         shard_map = ShardMap(groups)
+        _refuse_retired(shard_map)
         _note_kept(view, shard_map.settings, shard_map.shards)
     for name, record in zip(names, groups, strict=True):
         is_hard = fields["hard"] or sharding.state_of(record) is State.FILLING  # it has an incomplete copy
@@ -159,6 +160,16 @@ def release(view: View, fields: Fields, index: int) -> None:
 
 
 # ---------------------------------------------------------------- their parts
+
+
+def _refuse_retired(shard_map: ShardMap) -> None:
+    """A new database would not use the kept folder of a retired group, which may have writes that the others lack."""
+    if retired := shard_map.retired:
+        nodes = sorted({node for group in retired for node in database_topology.instances(group.topology)})
+        raise OperationFailed(
+            f"the old shards of database '{shard_map.name}' on node {', '.join(nodes)} have yet to hand over, so its "
+            "files cannot be kept. Try again when they are gone."
+        )
 
 
 def _note_kept(view: View, settings: Mapping[str, Any], shards: Sequence[Shard] = ()) -> None:

@@ -208,6 +208,11 @@ class ShardMap:
         known = ", ".join(str(shard.number) for shard in self.shards)
         raise InvalidArgument(f"database '{self.name}' has no shard {number}. Its shards are {known}.")
 
+    @property
+    def retired(self) -> list[Shard]:
+        """The groups that have been replaced, and still have instances."""
+        return [group for group in self.groups if group.state is State.RETIRED]
+
     def group(self, name: str) -> Shard | None:
         """Return the group of a name, in any state."""
         return next((group for group in self.groups if group.name.lower() == name.lower()), None)

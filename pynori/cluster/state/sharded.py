@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 from pynori.cluster.consensus.store import Changed
@@ -13,6 +15,9 @@ from pynori.cluster.state.replica import Replica
 from pynori.errors import NamedDatabaseDoesNotExist, OperationFailed
 
 EMPTIED = "EmptiedNodes"  # in `ShardedDatabase`: the raft ids of the nodes that an operator has emptied
+
+RETIREMENT_S = 20.0
+LOOK_S = 0.1
 
 
 class ShardedDatabases:
@@ -111,6 +116,13 @@ class ShardedDatabases:
         drained = topology.drained(known)
         emptied = () if shard_map is None else shard_map.settings.get(EMPTIED, ())
         return [tag for tag, node in topology.nodes(known).items() if tag not in drained and node["id"] not in emptied]
+
+    async def wait_for_retirement(self, name: str) -> None:
+        """Return when a database has no retired groups, or after the time for which they usually stay."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(RETIREMENT_S):
+                while (shard_map := self.get(name)) is not None and shard_map.retired:
+                    await asyncio.sleep(LOOK_S)
 
     # ------------------------------------------------------------ changing
 

@@ -35,11 +35,11 @@ from pynori.server.databases.record_checks import (
     checked_topology,
     refuse_missing_settings,
 )
-from pynori.server.parts.tenants.settings import operators_settings, stated_limits, with_limits_of
+from pynori.server.parts.tenants.settings import operators_settings, stated_limits, with_operators_settings_of
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
 from pynori.server.sharding.changes import asks_for_shards, shown_topology, with_default_shards, with_shards
-from pynori.server.sharding.kept_folders import kept_shards
+from pynori.server.sharding.kept_folders import kept_shards, refuse_unsharded_folder
 from pynori.server.sharding.status import shown_record, summary
 
 # The server alone writes these, and clients send them back in another form.
@@ -148,10 +148,12 @@ async def create(request: Request) -> Response:
     node_count = len(topology.nodes(request.server.state.topology))
     copies = min(request.number("replicationfactor", 1, 0, 1_000), node_count)  # more than there are nodes: on each one
     record = with_default_shards(record, request.server.settings.default_shard_count)
-    if not records.has(name) and (
-        kept := await kept_shards(request.server.state, request.server.sharding.network, name)
-    ):
-        record, copies = with_shards(record, kept), 1
+    if not records.has(name):
+        state, network = request.server.state, request.server.sharding.network
+        if kept := await kept_shards(state, network, name):
+            record, copies = with_shards(record, kept), 1
+        elif asks_for_shards(record):
+            await refuse_unsharded_folder(state, network, name)
     if asks_for_shards(record):
         created = await request.server.sharding.changes.create(record, copies)
     else:
@@ -552,7 +554,9 @@ async def put_settings(request: Request) -> Response:
         refuse_missing_settings(settings, stored)
         if not operators_settings(settings).items() <= operators_settings(stored).items():
             request.require(Permission.OPERATOR, "a change of the database's limits or of its shards' settings")
-        found["Settings"] = settings if request.may(Permission.OPERATOR) else with_limits_of(stored, settings)
+        found["Settings"] = (
+            settings if request.may(Permission.OPERATOR) else with_operators_settings_of(stored, settings)
+        )
 
     await request.server.state.records.update(request.database_name, change)
     return Response(204)

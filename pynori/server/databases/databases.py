@@ -248,6 +248,8 @@ class Databases(OpenDatabases):
         """Delete all groups of a sharded database, and wait until this node has followed."""
         if self._state.records.restoring_on(self._state.sharded.record_name(name)):
             hard = True  # no later database may take over half of the files
+        if not hard:
+            await self._state.sharded.wait_for_retirement(name)
         raft_index, names = await self._state.sharded.propose("delete", name=name, hard=hard, spared=[])
         for group_name in names:
             await self._instances.follow(group_name.lower())

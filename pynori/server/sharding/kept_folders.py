@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
+from itertools import compress
 from typing import Any, Final
 
 from pynori.cluster.model import sharding, topology
@@ -39,6 +41,22 @@ async def kept_shards(state: ClusterState, network: Network, name: str) -> list[
             "Export them, and move them away."
         )
     return shards
+
+
+async def refuse_unsharded_folder(state: ClusterState, network: Network, name: str) -> None:
+    """Raise OperationFailed if a deleted unsharded database has left its folder, which shards would not use."""
+
+    async def has_folder(node: str) -> bool:
+        with suppress(Unavailable):
+            return bool(await network.send(Instance(node, name, ""), CALL, ()))
+        return False
+
+    nodes = list(filter(network.is_reachable, topology.nodes(state.topology)))
+    if holders := list(compress(nodes, await together(map(has_folder, nodes)))):
+        raise OperationFailed(
+            f"a deleted database '{name}' has left its folder on node {', '.join(holders)}. To use it, create the "
+            "database without shards and divide it. Otherwise move the folder away."
+        )
 
 
 async def _with_holders(state: ClusterState, network: Network, name: str, shard: Mapping[str, Any]) -> dict[str, Any]:

@@ -31,8 +31,7 @@ def is_due(database: Database, shard: Shard, shard_map: ShardMap) -> bool:
     """Return whether an instance has yet to look for orphans, and has all that its ancestors have written."""
     if shard.state is not State.SERVING or not shard.lineage or database.position(DONE_MARK):
         return False
-    retired = (group for group in shard_map.groups if group.state is State.RETIRED)
-    return not any(sharding.intersection(group.buckets, shard.buckets) for group in retired)
+    return not any(sharding.intersection(group.buckets, shard.buckets) for group in shard_map.retired)
 
 
 async def end_inherited(database: Database, lineage: Collection[str]) -> None:

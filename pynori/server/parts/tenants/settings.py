@@ -47,7 +47,7 @@ def operators_settings(settings: Mapping[str, object] | None) -> dict[str, str]:
     return {name: value for name, value in stated.items() if _is_for_operators(name)}
 
 
-def with_limits_of(stored: Mapping[str, object] | None, given: Mapping[str, object]) -> dict[str, object]:
+def with_operators_settings_of(stored: Mapping[str, object] | None, given: Mapping[str, object]) -> dict[str, object]:
     """The given settings, with the stored ones in the place of those that only operators may change."""
     others = {name: value for name, value in given.items() if not _is_for_operators(name)}
     return others | {name: value for name, value in (stored or {}).items() if _is_for_operators(name)}
