@@ -223,9 +223,8 @@ class ServerBackend(Backend):
         start = {"now": "true"} if position is None else {"position": position}
         query = {**start, "collection": collection, "waitMs": wait_ms}
         call = Call("GET", database_path(self.name, "/changes/page", query), more_ms=wait_ms)
-        if (
-            len(f"GET {call.path} HTTP/1.1\r\n") >= limits.REQUEST_LINE_SIZE_BYTES_MAX
-        ):  # servers before 0.3.0 have only GET
+        is_too_long = len(f"GET {call.path} HTTP/1.1\r\n") >= limits.REQUEST_LINE_SIZE_BYTES_MAX
+        if is_too_long:  # servers before 0.3.0 have only GET
             path = database_path(self.name, "/changes/page", {"collection": collection, "waitMs": wait_ms})
             call = Call("POST", path, msgspec.json.encode({"Position": position}), wait_ms)
         reply, _ = self.router.send(call)

@@ -25,6 +25,7 @@ from pynori.limits import GIL_STEP_ITEMS, RECEIPT_SIZE_BYTES_MAX
 
 PREFIX = b"receipt"  # of all their keys in the tree `database`
 VOID = b"\0"  # the receipt of a request that is never applied
+NEVER_EXPIRED = b"\xff" * 8  # in the place of the etag in a name that the writer must never refuse as too old
 _BY_NAME, _BY_ETAG, _TOTALS = b"receipt/", b"receipts/", b"receipts"
 # The count that marks receipts from another instance: the writer's RECEIPTS_ARRIVED.
 _ARRIVED = struct.pack("<I", 0x7FFF_FFFF)
@@ -202,8 +203,13 @@ def _completed(
 
 @with_our_errors
 def outgoing(snapshot: DocumentSnapshot, since: int, until: int) -> bytes:
-    """This instance's receipts of the transactions that end after the etag `since` and up to `until`."""
-    start, end = (_BY_ETAG + (etag + 1).to_bytes(8, "big") for etag in (since, until))
+    """This instance's receipts of the transactions that end after the etag `since` and up to `until`.
+
+    A transaction that changes nothing has the etag of the one before it. Its receipt is included, perhaps for a second
+    time, if its name begins with NEVER_EXPIRED.
+    """
+    start = _BY_ETAG + since.to_bytes(8, "big") + NEVER_EXPIRED
+    end = _BY_ETAG + (until + 1).to_bytes(8, "big")
     pieces: list[bytes] = []
     while records := [
         record

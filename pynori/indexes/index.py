@@ -79,7 +79,7 @@ class WrittenSummary:
 class Index:
     """One index. `name` begins with `ReplacementOf/` while it is built beside the one that it will replace."""
 
-    is_built_anew = False  # a new copy of a shard is building it, and does so even if it is disabled
+    is_being_filled = False  # a new copy of a shard is building it, and does so even if it is disabled
 
     def __init__(
         self,
@@ -215,7 +215,7 @@ class Index:
         """Whether it follows the documents, or would if it were not paused."""
         if self.store is None:
             return False
-        return self.state in ("Normal", "Idle") or (self.is_built_anew and self.failure is None)
+        return self.state in ("Normal", "Idle") or (self.is_being_filled and self.failure is None)
 
     @property
     def may_run(self) -> bool:

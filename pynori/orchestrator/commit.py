@@ -182,14 +182,15 @@ class Coordinator:
     async def _copy_parts(self, attempt: _Attempt, own: Batch) -> None:
         """Give a copy of each part to a standby of its shard."""
         own_group = self._shards.map.group(self._own.name)
-        if attempt.split.has_own_documents and own_group and self._standbys.candidates(own_group, self._own.node):
+        if attempt.split.has_own_documents and own_group and self._standbys.choose(own_group, self._own.node):
             attempt.prepared.append(await self._own_part(own_group, own))
-
-        async def send(prepared: PreparedPart) -> None:
-            if (standby := await self._standbys.send(attempt.transaction, prepared)) is not None:
+        calls = []
+        for prepared in attempt.prepared:
+            if (standby := self._standbys.choose(prepared.shard, prepared.node)) is not None:
                 attempt.standbys.append(standby)
-
-        await together(send(prepared) for prepared in attempt.prepared if len(prepared.shard.members) > 1)
+                calls.append(self._standbys.send(attempt.transaction, prepared, standby))
+        if calls:
+            await together(calls)
 
     async def _own_part(self, shard: Shard, own: Batch) -> PreparedPart:
         """Return this instance's commands for documents, when the writes that came before their lock have ended."""
@@ -201,7 +202,7 @@ class Coordinator:
         self, id: bytes, own: Batch, participants: list[Instance], is_accepted: bool
     ) -> list[CommandResult]:
         """Commit this instance's part with the decision and its receipt."""
-        _add_decision(own, id, self._own, participants)
+        _add_decision(own, id, participants)
         try:
             results = await self._database.submit_here(own, is_accepted)
         except (UnknownOutcome, asyncio.CancelledError):
@@ -279,9 +280,9 @@ def _take_apart(batch: Batch, split: Split) -> tuple[Batch, dict[int, Part]]:
 
 
 @with_our_errors
-def _add_decision(own: Batch, id: bytes, coordinator: Instance, participants: list[Instance]) -> None:
+def _add_decision(own: Batch, id: bytes, participants: list[Instance]) -> None:
     note_command(NOTES, id, msgspec.msgpack.encode(Decision(FORMAT_VERSION, participants))).add(own)
-    add_receipt(own, id, coordinator.name)
+    add_receipt(own, id)
 
 
 def _raise_first(errors: Sequence[BaseException]) -> None:

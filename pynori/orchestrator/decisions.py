@@ -2,13 +2,13 @@
 
 The coordinator knows. Without it, the evidence is a *receipt*: each shard stores one in the commit that writes its
 part, and replication carries the two together. Nobody writes a part before the decision, so one receipt proves a
-commit. If the coordinator is lost and no instance has a receipt, nothing of the batch is left, and it is aborted.
+commit. If the coordinator is lost and no instance has a receipt, the batch counts as aborted. Receipts expire after ten
+minutes, so a standby that has to wait notes the commit.
 """
 
 from __future__ import annotations
 
 import asyncio
-import hashlib
 from collections.abc import Iterable
 from contextlib import closing
 from enum import StrEnum
@@ -23,10 +23,9 @@ from pynori.documents import receipts
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, ShardUnavailable
 from pynori.orchestrator.shards import Instance, Shards
+from pynori.runtime import log
 
 FORMAT_VERSION: Final = 1  # of the notes
-# The name of a receipt begins with an etag. With this one, the writer never refuses it as too old.
-_LAST_ETAG: Final = b"\xff" * 8
 
 
 class Outcome(StrEnum):
@@ -35,8 +34,19 @@ class Outcome(StrEnum):
     COMMITTED = "committed"
     ABORTED = "aborted"
     PENDING = "pending"
-    APPLIED = "applied"  # it has the receipt that it was asked for
+    APPLIED = "applied"  # it has the receipt of its shard's part
     UNKNOWN = "unknown"
+
+
+PROOFS: Final = (Outcome.COMMITTED, Outcome.APPLIED)
+
+
+class PartState(msgspec.Struct, array_like=True, frozen=True):
+    """What an instance knows about its shard's part of a transaction."""
+
+    outcome: Outcome  # PENDING: it has yet to write the part or drop it. COMMITTED: its copy of the part says so.
+    instance_id: str
+    vector: str
 
 
 class Transaction(msgspec.Struct, array_like=True, frozen=True):
@@ -48,20 +58,15 @@ class Transaction(msgspec.Struct, array_like=True, frozen=True):
     groups: list[str]  # the lower-case names of all shards that take part, including the coordinator's
 
 
-def _receipt_name(id: bytes, group_name: str) -> bytes:
-    """Each group has its own name for a receipt, because a resharding brings those of several groups together."""
-    return _LAST_ETAG + hashlib.blake2b(id + group_name.lower().encode(), digest_size=16).digest()
+def add_receipt(batch: Batch, id: bytes) -> None:
+    """Append the command that stores the receipt of a part. All shards use one name, as receipts stay in a group."""
+    receipts.Receipt(receipts.NEVER_EXPIRED + id, 0).add_without_results(batch)
 
 
-def add_receipt(batch: Batch, id: bytes, group_name: str) -> None:
-    """Append the command that stores the receipt of a group's part."""
-    receipts.Receipt(_receipt_name(id, group_name), 0).add_without_results(batch)
-
-
-def has_receipt(database: Database, id: bytes, group_name: str) -> bool:
-    """Return whether an instance has the receipt of a group's part, and therefore the part."""
+def has_receipt(database: Database, id: bytes) -> bool:
+    """Return whether an instance has the receipt of its shard's part, and therefore the part."""
     with closing(database.snapshot()) as snapshot:
-        return receipts.find(snapshot, _receipt_name(id, group_name)) is not None
+        return receipts.find(snapshot, receipts.NEVER_EXPIRED + id) is not None
 
 
 async def find_decision(shards: Shards, transaction: Transaction) -> Outcome:
@@ -76,42 +81,39 @@ async def find_decision(shards: Shards, transaction: Transaction) -> Outcome:
         if not await shards.is_gone(coordinator):
             failure = error
     groups = [group for group in shards.map.groups if group.name.lower() in transaction.groups]
-    asked = [(instance, group.name) for group in groups for instance in instances_of(group)]
-    outcomes = await _ask_all(shards, transaction.id, [pair for pair in asked if pair[0] != coordinator])
-    if Outcome.APPLIED in outcomes or Outcome.COMMITTED in outcomes:
+    instances = [instance for group in groups for instance in instances_of(group) if instance != coordinator]
+    states = await ask_part_states(shards, transaction.id, instances)
+    if any(isinstance(state, PartState) and state.outcome in PROOFS for state in states):
         return Outcome.COMMITTED
-    if failure is not None:
-        raise failure
-    _raise_failure(outcomes)
+    raise_failure([failure, *states])
+    text = f"a batch of the lost node {coordinator.node} is given up, because no node has a receipt of its commit"
+    log.warn("sharding", text, db=shards.database)
     return Outcome.ABORTED
 
 
-async def is_applied_by_any(shards: Shards, id: bytes, group_name: str, instances: Iterable[Instance]) -> bool:
-    """Return whether one of some instances has a group's part. Raises the error of one that may have it."""
-    outcomes = await _ask_all(shards, id, [(instance, group_name) for instance in instances])
-    if Outcome.APPLIED in outcomes:
-        return True
-    _raise_failure(outcomes)
-    return False
+def raise_failure(results: Iterable[object]) -> None:
+    """Raise the first of some results that is an error."""
+    for result in results:
+        if isinstance(result, PynoriError):
+            raise result
 
 
 def instances_of(group: Shard) -> list[Instance]:
     return [Instance.of(group, node) for node in database_topology.instances(group.topology)]
 
 
-async def _ask_all(shards: Shards, id: bytes, asked: list[tuple[Instance, str]]) -> list[Outcome | PynoriError]:
-    """Ask each instance for the receipt of the group whose name is given with it."""
+async def ask_part_state(shards: Shards, id: bytes, instance: Instance) -> PartState:
+    """Ask an instance about its shard's part of a transaction."""
+    return msgspec.convert(await shards.network.send(instance, "part state", (id,)), PartState)
 
-    async def ask(instance: Instance, group_name: str) -> Outcome | PynoriError:
+
+async def ask_part_states(shards: Shards, id: bytes, instances: Iterable[Instance]) -> list[PartState | PynoriError]:
+    """Ask some instances at once. The result has an error for each that does not respond."""
+
+    async def ask(instance: Instance) -> PartState | PynoriError:
         try:
-            return Outcome(await shards.network.send(instance, "receipt", (id, group_name)))
+            return await ask_part_state(shards, id, instance)
         except PynoriError as error:
             return ShardUnavailable(f"node {instance.node} may have a part of it ({error})")
 
-    return await asyncio.gather(*(ask(instance, group_name) for instance, group_name in asked))
-
-
-def _raise_failure(outcomes: list[Outcome | PynoriError]) -> None:
-    for outcome in outcomes:
-        if isinstance(outcome, PynoriError):
-            raise outcome
+    return await asyncio.gather(*map(ask, instances))

@@ -37,6 +37,7 @@ class Primary(msgspec.Struct, array_like=True, frozen=True):
 
     node: str
     id: str  # of the instance, which gets a new one if it loses files
+    etag: int  # the part is not among its writes up to this one
 
 
 class StoredPart(msgspec.Struct, array_like=True, frozen=True):
@@ -65,6 +66,7 @@ class HeldPart:
         self.stored = stored
         self.lock = lock
         self.has_note = False  # it may have one
+        self.is_loaded = False  # an earlier run has left it, so it is older than `since` says
         self.since = asyncio.get_running_loop().time()
         self.turn = asyncio.Lock()  # held by whoever stores, applies or drops it
         self.holds = ExitStack()  # on the contents of its attachments
@@ -103,7 +105,8 @@ class HeldParts(ABC):
                 raise Corrupt(f"a prepared part of a batch cannot be read: {error}") from None
             if stored.version != FORMAT_VERSION:
                 raise Corrupt(f"a prepared part of a batch has the unknown format {stored.version}")
-            self._add(stored, stored.lock(stored.part.batch())).has_note = True
+            held = self._add(stored, stored.lock(stored.part.batch()))
+            held.has_note = held.is_loaded = True
 
     def _add(self, stored: StoredPart, lock: Lock) -> HeldPart:
         self._locks.take(lock)
@@ -138,7 +141,7 @@ class HeldParts(ABC):
         @with_our_errors
         def make_batch() -> Batch:
             batch = self._note(part.batch(may_be_refused=False), held.id, b"")
-            add_receipt(batch, held.id, self._own.name)
+            add_receipt(batch, held.id)
             return batch
 
         results = await self._database.submit_here(await gil.run(part.is_large, make_batch))
@@ -184,6 +187,7 @@ class HeldParts(ABC):
     async def _try_to_resolve(self, held: HeldPart) -> None:
         try:
             await self._resolve(held)
+            held.failure = ""
         except PynoriError as error:
             held.failure = error.message
 

@@ -26,7 +26,7 @@ from pynori.documents.numbers import has_prefix
 from pynori.documents.script_extensions import answer
 from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
 from pynori.orchestrator.commit import Coordinator
-from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, Transaction, has_receipt
+from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, PartState, Transaction, has_receipt
 from pynori.orchestrator.held_parts import StoredPart, copy_contents, problems_of
 from pynori.orchestrator.imports import Imports
 from pynori.orchestrator.intents import Intents
@@ -109,7 +109,8 @@ class ShardInstance:
     @property
     def fence(self) -> int | None:
         """The raft index of the fence behind which no document can change any more, if there is one."""
-        is_quiet = self._is_fenced and not self.intents and not self.coordinator.own_part_count
+        has_parts = self.intents or self.coordinator.own_part_count or self.copies.are_in_doubt
+        is_quiet = self._is_fenced and not has_parts
         return self._fence if is_quiet and not self._succession.awaited else None
 
     @property
@@ -143,8 +144,6 @@ class ShardInstance:
 
     async def look(self) -> None:
         """Finish the batches that a failure has interrupted. Call it a few times per second."""
-        with suppress(PynoriError):
-            await self.copies.drop_applied()
         await asyncio.gather(self.intents.resolve_old(), self.copies.resolve_old())
         with suppress(PynoriError):
             await self.coordinator.deliver_old()
@@ -186,7 +185,7 @@ class ShardInstance:
         buckets = self._buckets if not self._is_fenced and not self.is_leaving else None
         if not stays_within(batch, buckets) or has_many_new_ids(batch):
             return False
-        if self.copies and not stays_within(batch, None) and self.copies.block(batch):
+        if self.copies and not stays_within(batch, None) and self.copies.is_locked(batch):
             return False
         return not self._locks or self._locks.blocker_of(Lock(batch)) is None
 
@@ -284,9 +283,9 @@ class ShardInstance:
         await self._uninterrupted(prepare())
         return Progress.of(self._database)
 
-    async def serve_stand_by(self, sent_copy: Any, etag: int) -> None:
+    async def serve_stand_by(self, sent_copy: Any) -> None:
         copy = msgspec.convert(sent_copy, StoredPart)
-        await self.copies.take(copy, await _batch_of(copy.part), etag)
+        await self.copies.take(copy, await _batch_of(copy.part))
 
     def serve_apply(self, id: bytes) -> Awaitable[list[bytes] | None]:
         return self._uninterrupted(self.intents.apply(id))
@@ -298,20 +297,19 @@ class ShardInstance:
         decision = self.coordinator.decision(id)
         if decision is not Outcome.ABORTED:
             return decision
-        if has_receipt(self._database, id, self._own.name):
+        if has_receipt(self._database, id):
             return Outcome.COMMITTED
         # An instance that has replaced a lost one has none of its notes.
         return Outcome.ABORTED if coordinator_id == self._database.id else Outcome.UNKNOWN
 
-    def serve_receipt(self, id: bytes, group_name: str) -> Outcome:
-        if has_receipt(self._database, id, group_name):
-            return Outcome.APPLIED
-        return Outcome.COMMITTED if self.copies.knows_commit(id) else Outcome.UNKNOWN
-
-    def serve_part_state(self, id: bytes) -> tuple[Outcome, str, str]:
-        is_pending = id in self.intents or self.coordinator.decision(id) is Outcome.PENDING
-        outcome = Outcome.PENDING if is_pending else self.serve_receipt(id, self._own.name)
-        return outcome, *Progress.of(self._database)
+    def serve_part_state(self, id: bytes) -> PartState:
+        vector = self._database.change_vector  # first, so that it counts no write that has a receipt which is not found
+        if has_receipt(self._database, id):
+            return PartState(Outcome.APPLIED, *Progress.of(self._database))
+        if id in self.intents or self.coordinator.decision(id) is Outcome.PENDING:
+            return PartState(Outcome.PENDING, self._database.id, vector)
+        outcome = Outcome.COMMITTED if self.copies.knows_commit(id) else Outcome.UNKNOWN
+        return PartState(outcome, self._database.id, vector)
 
     @with_our_errors
     def serve_chunk(self, digest: bytes, size_bytes: int, number: int) -> bytes:

@@ -82,7 +82,7 @@ class Locks:
             lock.released.set()
 
     def take(self, lock: Lock) -> None:
-        """Hold a lock that nothing blocks."""
+        """Hold a lock. Where another one has the same keys, this one takes them over."""
         lock.taken_at = asyncio.get_running_loop().time()
         self._by_key.update(dict.fromkeys(lock.keys, lock))
         if lock.prefixes:

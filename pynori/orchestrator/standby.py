@@ -17,14 +17,13 @@ from typing import Final, NamedTuple
 import msgspec
 from pynori_core.documents import Batch
 
-from pynori.cluster.model import sharding
 from pynori.cluster.model.lineage import entries_of
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, ShardMoved, ShardUnavailable, Unavailable
 from pynori.limits import MIB
 from pynori.orchestrator import decisions
-from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, Transaction
+from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, PartState, Transaction
 from pynori.orchestrator.held_parts import DOUBT_S, HeldPart, HeldParts, Primary, StoredPart, copy_contents
 from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.parts import Part
@@ -34,6 +33,7 @@ from pynori.runtime import log
 # For which a batch waits for a standby, and for each byte of its part. It then goes on with one copy.
 WAIT_S: Final = 2.0
 WAIT_S_PER_BYTE: Final = 1 / (10 * MIB)
+YOUNG_S: Final = 30.0  # enough to notice that a primary is silent, and too short for its receipt to get lost
 PAUSE_S: Final = 10.0  # for which an instance that was too slow is not asked again
 
 
@@ -69,37 +69,35 @@ class Standbys:
         self._shards = shards
         self._paused_until: dict[Instance, float] = {}  # by the time of the event loop
 
-    def candidates(self, shard: Shard, primary_node: str) -> list[Instance]:
-        """Return the instances that can be the standby of a shard now, the next one to serve first."""
+    def choose(self, shard: Shard, primary_node: str) -> Instance | None:
+        """Return the instance that would serve a shard after the primary, of those that can be its standby now."""
         now = asyncio.get_running_loop().time()
         self._paused_until = {instance: until for instance, until in self._paused_until.items() if until > now}
         nodes = (node for node in shard.members if node != primary_node and self._shards.network.is_reachable(node))
-        return [instance for node in nodes if (instance := Instance.of(shard, node)) not in self._paused_until]
+        instances = (Instance.of(shard, node) for node in nodes)
+        return next((instance for instance in instances if instance not in self._paused_until), None)
 
-    async def send(self, transaction: Transaction, prepared: PreparedPart) -> Instance | None:
-        """Give a copy of a part to another instance of its shard, and return that one. None: none takes it.
+    async def send(self, transaction: Transaction, prepared: PreparedPart, standby: Instance) -> None:
+        """Try to give a copy of a part to a standby. No other may get one, since this one may have it after a failure.
 
         Raises ShardMoved if the primary has failed, which is a common reason why its standby lags behind.
         """
-        primary = Primary(prepared.node, prepared.progress.id)
+        progress = prepared.progress
+        primary = Primary(prepared.node, progress.id, _etag_in(progress.vector, progress.id))
         copy = StoredPart(FORMAT_VERSION, transaction, prepared.part, primary)
-        etag = _etag_in(prepared.progress.vector, primary.id)
         size_bytes = prepared.part.size_bytes + sum(content.size_bytes for content in prepared.part.contents())
-        for instance in self.candidates(prepared.shard, prepared.node):
-            try:
-                async with asyncio.timeout(WAIT_S + size_bytes * WAIT_S_PER_BYTE):
-                    await self._shards.network.send(instance, "stand by", (copy, etag))
-                return instance
-            except TimeoutError:
-                await self._check_primary(transaction, prepared)
-                self._pause(instance)
-            except PynoriError:  # it is down, or is being opened or closed
-                await self._check_primary(transaction, prepared)
-        return None
+        try:
+            async with asyncio.timeout(WAIT_S + size_bytes * WAIT_S_PER_BYTE):
+                await self._shards.network.send(standby, "stand by", (copy,))
+        except TimeoutError:
+            await self._check_primary(transaction, prepared)
+            self._pause(standby)
+        except PynoriError:  # it is down, or is being opened or closed
+            await self._check_primary(transaction, prepared)
 
     async def _check_primary(self, transaction: Transaction, prepared: PreparedPart) -> None:
         try:
-            await self._shards.network.send(Instance.of(prepared.shard, prepared.node), "part state", (transaction.id,))
+            await decisions.ask_part_state(self._shards, transaction.id, Instance.of(prepared.shard, prepared.node))
         except Unavailable as error:
             raise ShardMoved(f"{prepared.shard.title} is unavailable (node {prepared.node}: {error})") from error
 
@@ -124,7 +122,7 @@ class Copies(HeldParts):
 
     # ---- clients' writes
 
-    def block(self, batch: Batch) -> bool:
+    def is_locked(self, batch: Batch) -> bool:
         return bool(self._locks) and self._locks.blocker_of(Lock(batch)) is not None
 
     async def wait_until_free(self, batch: Batch, deadline: float) -> None:
@@ -136,13 +134,13 @@ class Copies(HeldParts):
 
     # ---- the life of a copy
 
-    async def take(self, stored: StoredPart, batch: Batch, etag: int) -> None:
-        """Keep a copy of a part, which `batch` has too, as soon as the primary's writes up to an etag are here."""
+    async def take(self, stored: StoredPart, batch: Batch) -> None:
+        """Keep a copy of a part, which `batch` has too, as soon as the primary's earlier writes are here."""
         assert stored.primary is not None
         contents = stored.part.contents()
         with self._database.contents.held(contents):
             await copy_contents(self._database, self._shards, stored.transaction.coordinator, contents)
-            await self._wait_for(stored.primary.id, etag)
+            await self._wait_for(stored.primary.id, stored.primary.etag)
             self._add(stored, stored.lock(batch))
 
     async def _wait_for(self, id: str, etag: int) -> None:
@@ -161,40 +159,48 @@ class Copies(HeldParts):
 
     async def drop_applied(self) -> None:
         """Drop the copies of the parts that replication has brought."""
-        for id in [id for id in self._held if self._has_part(id)]:
+        for id in [id for id in self._held if decisions.has_receipt(self._database, id)]:
             await self.drop(id)
 
-    def _has_part(self, id: bytes) -> bool:
-        return decisions.has_receipt(self._database, id, self._own.name)
+    # ---- copies in doubt
+
+    @property
+    def are_in_doubt(self) -> bool:
+        """Whether a part may be missing here. No resharding switches then, because its successors would not wait."""
+        return any(copy.has_note for copy in self._held.values())
 
     async def _resolve(self, copy: HeldPart) -> None:
-        primary = copy.stored.primary
-        assert primary is not None
+        primary = _primary_of(copy)
         instance = self._own._replace(node=primary.node)
         try:
-            outcome, id, vector = await self._shards.network.send(instance, "part state", (copy.id,))
+            state = await decisions.ask_part_state(self._shards, copy.id, instance)
         except PynoriError as error:
-            await self._resolve_alone(copy, instance, None if await self._shards.is_gone(instance) else error)
+            await self._resolve_alone(copy, None if await self._shards.is_gone(instance) else error)
             return
-        if outcome == Outcome.UNKNOWN and id != primary.id:
-            await self._resolve_alone(copy, instance, None)  # that node may have lost its files
-        elif outcome != Outcome.PENDING:
-            await self._drop_when_replicated(copy, {primary.id, id}, vector)
+        if state.outcome is Outcome.PENDING:
+            await self._store(copy, missing_until=_etag_in(state.vector, primary.id))
+        elif state.outcome is Outcome.UNKNOWN and state.instance_id != primary.id:
+            await self._resolve_alone(copy, None)  # that node may have lost its files
+        else:
+            await self._drop_when_replicated(copy, state)
 
-    async def _drop_when_replicated(self, copy: HeldPart, ids: set[str], vector: str) -> None:
+    async def _drop_when_replicated(self, copy: HeldPart, state: PartState) -> None:
         """The primary has ended the part. Its receipt may never come: it expires, and travels only with a change."""
         try:
             async with asyncio.timeout(DOUBT_S):
-                for id in sorted(ids):
-                    await self._wait_for(id, _etag_in(vector, id))
+                for id in sorted({_primary_of(copy).id, state.instance_id}):
+                    await self._wait_for(id, _etag_in(state.vector, id))
         except TimeoutError:
             await self._store(copy)
-        else:
-            await self.drop(copy.id)
+            raise ShardUnavailable("replication does not bring its writes") from None
+        await self.drop(copy.id)
 
-    async def _resolve_alone(self, copy: HeldPart, primary: Instance, failure: PynoriError | None) -> None:
+    async def _resolve_alone(self, copy: HeldPart, failure: PynoriError | None) -> None:
         """Go on without the primary. failure: why it does not respond, or None if it is lost for good."""
         await self._store(copy)
+        if not await self._is_missing(copy):
+            await self.drop(copy.id)
+            return
         if not copy.stored.is_committed:
             decision = await decisions.find_decision(self._shards, copy.stored.transaction)
             if decision is Outcome.ABORTED:
@@ -202,27 +208,50 @@ class Copies(HeldParts):
             if decision is not Outcome.COMMITTED:
                 return
             await self._store(copy, is_committed=True)  # the receipts that prove it will expire
-        if await self._is_applied_elsewhere(copy, primary):
-            await self.drop(copy.id)
-        elif failure is None:
-            await self._write_late(copy)
-        else:
+        if failure is not None:
             raise ShardUnavailable(f"it may have written a part that it has not replicated ({failure})")
+        await self._write_late(copy)
 
-    async def _is_applied_elsewhere(self, copy: HeldPart, primary: Instance) -> bool:
-        """Return whether the primary has sent its part to any instance of this shard, or of a successor."""
-        groups = self._shards.map.groups
-        buckets = next((group.buckets for group in groups if group.name == self._own.name), ())
-        related = [group for group in groups if sharding.intersection(group.buckets, buckets)]
-        instances = [instance for group in related for instance in decisions.instances_of(group)]
-        others = [instance for instance in instances if instance.node != primary.node]
-        return await decisions.is_applied_by_any(self._shards, copy.id, self._own.name, others)
+    async def _is_missing(self, copy: HeldPart) -> bool:
+        """Return whether the part has certainly reached no other instance. Raises the error of one that may have it.
 
-    async def _store(self, copy: HeldPart, is_committed: bool = False) -> None:
-        """Write the note of a copy that is in doubt, unless it has one that says as much."""
+        That none has its receipt proves this only for a young copy, since receipts expire and are not passed on. An
+        older copy relies on what it found then: the part is missing unless later writes of the primary have arrived.
+        """
+        primary = _primary_of(copy)
+        group = self._shards.map.group(self._own.name)
+        if group is None or not group.is_current:
+            return False  # a resharding switches only when all parts are written
+        others = [instance for instance in decisions.instances_of(group) if instance.node != primary.node]
+        results = await decisions.ask_part_states(self._shards, copy.id, others)
+        states = [result for result in results if isinstance(result, PartState)]
+        if any(state.outcome is Outcome.APPLIED for state in states):
+            return False
+        received = max((_etag_in(state.vector, primary.id) for state in states), default=0)
+        if not copy.is_loaded and self._loop.time() - copy.since < YOUNG_S:
+            await self._store(copy, missing_until=received)
+        elif received > primary.etag:
+            return False
+        decisions.raise_failure(results)
+        return True
+
+    async def _store(self, copy: HeldPart, missing_until: int = 0, is_committed: bool = False) -> None:
+        """Write the note of a copy that is in doubt, with what has become known about it."""
         async with copy.turn:
-            if copy.id not in self._held or (copy.has_note and not is_committed):
+            primary = _primary_of(copy)
+            known = msgspec.structs.replace(
+                copy.stored,
+                primary=msgspec.structs.replace(primary, etag=max(primary.etag, missing_until)),
+                is_committed=is_committed or copy.stored.is_committed,
+            )
+            is_new = (known.primary, known.is_committed) != (primary, copy.stored.is_committed)
+            if copy.id not in self._held or (copy.has_note and not is_new):
                 return
-            copy.stored = msgspec.structs.replace(copy.stored, is_committed=is_committed)
+            copy.stored = known
             with suppress(PynoriError):  # if the disk is full, the copy is still of use in memory
                 await self._database.submit_here(await self._note_batch(copy))
+
+
+def _primary_of(copy: HeldPart) -> Primary:
+    assert copy.stored.primary is not None
+    return copy.stored.primary

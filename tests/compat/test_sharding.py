@@ -26,7 +26,7 @@ def test_an_intent_of_format_1():
 
 def test_a_copy_of_format_1():
     copy = msgspec.msgpack.decode((FOLDER / "copy-1.msgpack").read_bytes(), type=StoredPart)
-    assert (copy.transaction, copy.primary, copy.is_committed) == (TRANSACTION, Primary("B", "primary"), True)
+    assert (copy.transaction, copy.primary, copy.is_committed) == (TRANSACTION, Primary("B", "primary", 7), True)
     assert batch_keys(copy.part.batch()) == ({b"orders/1", b"orders/2", b"orders/3"}, [b"drafts/"])
 
 

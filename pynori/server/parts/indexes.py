@@ -131,13 +131,13 @@ class DatabaseIndexes(Indexes, Part):
         return Attempts()
 
     def _start(self, index: Index) -> None:
-        index.is_built_anew = index.is_built_anew or self._is_being_filled
+        index.is_being_filled = index.is_being_filled or self._is_being_filled
         super()._start(index)
 
     def _note_built(self, index: Index) -> None:
         """Let a disabled index stop, once a new copy of a shard is complete and the index has caught up with it."""
-        if index.is_built_anew and not self._is_being_filled and not index.is_stale():
-            index.is_built_anew = False
+        if index.is_being_filled and not self._is_being_filled and not index.is_stale():
+            index.is_being_filled = False
 
     def _follow(self, index: Index) -> None:
         self._note_built(index)

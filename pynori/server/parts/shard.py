@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -16,7 +17,7 @@ from pynori.cluster.model.sharding import ORIGINAL, SHARD, Shard, State
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.kinds import BUCKETS_NOTE, note_command
-from pynori.errors import DatabaseLoadFailure
+from pynori.errors import DatabaseLoadFailure, PynoriError
 from pynori.limits import MIB
 from pynori.orchestrator.instance import ShardInstance
 from pynori.orchestrator.shards import Network, Shards
@@ -126,10 +127,20 @@ class DatabaseShard(Part):
             self._database.tombstones.release(RESHARDING)
 
     async def _look(self, instance: ShardInstance) -> None:
+        await asyncio.gather(self._resolve_batches(instance), self._drop_copies(instance))
+
+    async def _resolve_batches(self, instance: ShardInstance) -> None:
         while True:
             await asyncio.sleep(LOOK_S)
             await instance.look()
             self.on_look()
+
+    async def _drop_copies(self, instance: ShardInstance) -> None:
+        """This calls no other node, so that one which hangs cannot make the copies pile up."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            with suppress(PynoriError):
+                await instance.copies.drop_applied()
 
     @property
     def is_settled(self) -> bool:

@@ -120,7 +120,6 @@ _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("apply", ShardInstance.serve_apply, Needs.OPEN),
     ("abort", ShardInstance.serve_abort, Needs.OPEN),
     ("decision", ShardInstance.serve_decision, Needs.OPEN),
-    ("receipt", ShardInstance.serve_receipt, Needs.OPEN),
     ("chunk", ShardInstance.serve_chunk, Needs.OPEN),
     ("fetch", ShardInstance.serve_fetch, Needs.SERVING),
     ("question", ShardInstance.serve_question, Needs.SERVING),

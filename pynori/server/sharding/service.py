@@ -61,6 +61,7 @@ class ShardingService(Service):
         self._has_shards = asyncio.Event()
         self._driven: dict[int, asyncio.Task[None]] = {}  # by the id of the resharding
         self._ending_orphans: dict[str, asyncio.Task[None]] = {}  # by the name of the group
+        self._releasing: dict[str, asyncio.Task[None]] = {}  # by the id of the group
         self._retired_at: dict[str, float] = {}  # by the id of the group
         self._past_operations: deque[tuple[str, Operations]] = deque(maxlen=PAST_OPERATIONS_MAX)
         self.host = databases.shard_host = ShardHost(self.network, rand)
@@ -125,7 +126,7 @@ class ShardingService(Service):
             while True:
                 await asyncio.sleep(LOOK_S)
                 self._drive_reshardings()
-                await self._release_retired()
+                self._release_retired()
                 self._end_orphans()
         finally:
             await self._tasks.cancel()
@@ -142,7 +143,8 @@ class ShardingService(Service):
     def _now(self) -> str:
         return wire_time(self._clock.now())
 
-    async def _release_retired(self) -> None:
+    def _release_retired(self) -> None:
+        self._releasing = {id: task for id, task in self._releasing.items() if not task.done()}
         now = asyncio.get_running_loop().time()
         retired = [
             opened
@@ -157,8 +159,13 @@ class ShardingService(Service):
                 continue
             if (shard_map.id, opened.operations) not in self._past_operations:
                 self._past_operations.append((shard_map.id, opened.operations))
-            with suppress(PynoriError, OSError):  # the next look tries again
-                await hand_over.release_if_done(opened, shard_map, self._state)
+            if opened.group_id not in self._releasing:
+                releasing = self._release_if_done(opened, shard_map)
+                self._releasing[opened.group_id] = self._tasks.start(f"release of {opened.name}", releasing)
+
+    async def _release_if_done(self, opened: OpenDatabase, shard_map: ShardMap) -> None:
+        with suppress(PynoriError, OSError):  # the next look tries again
+            await hand_over.release_if_done(opened, shard_map, self._state)
 
     def _end_orphans(self) -> None:
         """Have the instances whose ancestors are gone look for orphans. After a failure, the next look starts again."""

@@ -208,7 +208,7 @@ SHARDING = {
     "an intent is not stored": one(
         "pynori.orchestrator.intents", "            await self._database.submit_here(note)\n", "            pass\n"
     ),
-    "an intent in doubt is dropped": one("pynori.orchestrator.decisions", "if failure is not None:", "if False:"),
+    "an intent in doubt is dropped": one("pynori.orchestrator.decisions", "[failure, *states]", "states"),
     "a part has no standby": one("pynori.orchestrator.commit", "await self._copy_parts(attempt, own)", "pass"),
     "a write does not wait for locks": one(
         "pynori.orchestrator.instance", "        if self._locks:\n", "        if False:\n"

@@ -1,59 +1,16 @@
 """A member of a shard misses a resharding, and returns with writes that only it has."""
 
-import json
-from collections.abc import Callable, Iterator
-from urllib.parse import urlencode
-
 import pytest
 
-from tests.robustness.simulation.shard_scale import WAIT_S, Cluster
-from tests.robustness.simulation.storage import simulated_engine
-from tests.robustness.simulation.stories import Exchange
-from tests.sharding.databases import Db, Reply
+from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
+from tests.robustness.simulation.shard_scale import Cluster
 from tests.sharding.extensions import extend, extension_counts, extension_names
-
-NAME = "shop"
-
-
-class SimulatedDb(Db):
-    """The database, as one simulated node serves it."""
-
-    def __init__(self, cluster: Cluster, position: int) -> None:
-        self._cluster = cluster
-        self._node = cluster.nodes[position]
-        super().__init__(self._node.url, NAME)
-
-    def send(self, method, path, body=None, headers=None, **query) -> Reply:
-        data = body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()
-        target = f"{'' if path.startswith('/admin/resharding') else self._prefix}{path}?{urlencode(query)}"
-        head = f"{method} {target} HTTP/1.1\r\nHost: a\r\nContent-Length: {len(data)}\r\n\r\n"
-        return self._cluster.run(self._exchange(head.encode() + data))
-
-    async def _exchange(self, request: bytes) -> Reply:
-        transport, exchange = await self._cluster.nodes[0].loop.create_connection(Exchange, self._node.name, 8080)
-        transport.write(request)
-        response = await exchange.ended
-        transport.abort()
-        return Reply(response.status, response.fields, response.body)
 
 
 @pytest.fixture
-def cluster(tmp_path) -> Iterator[Cluster]:
-    with simulated_engine():
-        simulated = Cluster(tmp_path, 3)
-        try:
-            simulated.form()
-            yield simulated
-        finally:
-            for node in simulated.nodes:
-                node.close()
-
-
-def advance_until(cluster: Cluster, holds: Callable[[], object]) -> None:
-    end = cluster.time.now + WAIT_S
-    while not holds():
-        assert cluster.time.now < end
-        cluster.wait(0.5)
+def cluster(tmp_path):
+    with simulated_cluster(tmp_path, 3) as simulated:
+        yield simulated
 
 
 def test_late_writes_end_and_keep_extensions_as_in_an_unsharded_database(cluster: Cluster) -> None:

@@ -1,0 +1,114 @@
+"""The standby of a shard writes its copy of a part if, and only if, the part was lost with its primary."""
+
+import itertools
+from contextlib import contextmanager
+from unittest import mock
+
+import pytest
+
+from pynori.orchestrator.commit import Coordinator
+from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
+from tests.sharding.databases import Refused, put
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with simulated_cluster(tmp_path, 3) as simulated:
+        yield simulated
+
+
+def create(cluster, *members):
+    """Create a database whose shards are on these nodes, and return it with the id of a document in each shard."""
+    db = SimulatedDb(cluster, 0)
+    shards = {str(number): {"Members": list(tags)} for number, tags in enumerate(members)}
+    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Sharding": {"Shards": shards}}, name=NAME)
+    cluster.wait(2)
+    shard_map = cluster.leader.state.sharded.get(NAME)
+    ids = (f"things/{number}" for number in itertools.count())
+    return db, [next(id for id in ids if shard_map.shard_of(id) is shard) for shard in shard_map.shards]
+
+
+def increment(id):
+    operations = [{"Type": "Increment", "CounterName": "Likes", "Delta": 1}]
+    return {"Type": "Counters", "Id": id, "Counters": {"DocumentId": id, "Operations": operations}}
+
+
+def likes(db, id):
+    return sum(counter["TotalValue"] for counter in db.ask("GET", "/counters", docId=id)["Counters"])
+
+
+def copy_count(cluster, position, shard):
+    return len(cluster.nodes[position].find(f"{NAME}${shard}").shard.instance.copies)
+
+
+@contextmanager
+def before_the_decision(fault):
+    plain = Coordinator._decide
+
+    def decide(*arguments):
+        fault()
+        return plain(*arguments)
+
+    with mock.patch.object(Coordinator, "_decide", decide):
+        yield
+
+
+def remove(cluster, db, tag):
+    advance_until(cluster, lambda: any(node.server and node.server.state.driver.is_leader for node in cluster.nodes))
+    db.ask("DELETE", "/admin/cluster/node", nodeTag=tag, force="true")
+
+
+def test_the_part_of_a_lost_primary_is_locked_and_then_written_by_a_standby_that_has_restarted(cluster):
+    db, (first, second) = create(cluster, "AB", "CB")
+    db.store({second: {}})
+    with (
+        before_the_decision(lambda: cluster.time.after(0.0, lambda: cluster.nodes[2].crash(lost_power=False))),
+        pytest.raises(Refused, match="the batch is stored"),
+    ):
+        db.save(put(first, {}), increment(second))
+    cluster.wait(3)
+    cluster.nodes[1].crash(lost_power=True)
+    cluster.nodes[1].restart()
+    cluster.wait(5)
+    with pytest.raises(Refused, match="locked by a batch over several shards, which waits for node C"):
+        db.store({second: {"Early": True}})
+
+    remove(cluster, db, "C")
+
+    advance_until(cluster, lambda: not copy_count(cluster, 1, 1))
+    assert (db.load(first) is not None, likes(db, second)) == (True, 1)
+    db.store({second: {}})
+
+
+def test_a_part_that_changed_nothing_is_not_repeated_over_a_later_write(cluster):
+    db, (first, second) = create(cluster, "AB", "CB")
+    db.save(put(first, {}), {"Type": "DELETE", "Id": second})
+    cluster.wait(0.3)
+    db.store({second: {"Later": True}})
+    cluster.wait(0.3)
+    cluster.nodes[2].crash(lost_power=False)
+    cluster.wait(3)
+
+    remove(cluster, db, "C")
+
+    cluster.wait(2)
+    assert db.load(second)["Later"]
+
+
+def test_a_standby_that_has_missed_a_resharding_does_not_repeat_a_part(cluster):
+    db, (first, second) = create(cluster, "AB", "BC")
+    db.store({second: {}})
+    cut_off = cluster.nodes[2].name
+    ways = {way for node in cluster.nodes[:2] for way in ((node.name, cut_off), (cut_off, node.name))}
+    with before_the_decision(lambda: cluster.network.cuts.update(ways)):
+        db.save(put(first, {}), increment(second))
+    cluster.wait(15)  # so that no new shard is put on that node
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2, replicationFactor=1)
+    advance_until(cluster, lambda: cluster.nodes[1].find(f"{NAME}$1") is None)
+    assert copy_count(cluster, 2, 1) == 1
+
+    cluster.network.cuts.clear()
+    cluster.network.wake()
+
+    advance_until(cluster, lambda: len(cluster.leader.state.sharded.get(NAME).groups) == 2)
+    assert likes(db, second) == 1
