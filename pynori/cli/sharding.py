@@ -179,7 +179,7 @@ def _row(shard: dict[str, Any]) -> list[columns.Cell]:
     moves = [f"; moving from {name_of(source)} to {name_of(target)}" for source, target in shard["Moves"].items()]
     return [
         "original" if shard["Number"] < 0 else str(shard["Number"]),
-        "unavailable" if shard["Error"] else shard["State"].lower(),
+        "unavailable" if shard["Error"] and shard["State"] != "Retired" else shard["State"].lower(),
         _ranges(shard["Buckets"]),
         shard["DocumentCount"],
         None if shard["SizeInBytes"] is None else columns.size(shard["SizeInBytes"]),

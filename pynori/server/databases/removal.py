@@ -164,6 +164,7 @@ class Removal:
         terms = replace(terms, keeps_files=True, keeps_factor=True)
         records = self._state.records
         names = [name for name in records.names() if tag in records.instances(name)]
+        replaced = {group.name for shard_map in self._state.sharded.all() for group in shard_map.retired}
         losses: dict[str, str] = {}
         irreplaceable: list[str] = []
 
@@ -171,7 +172,9 @@ class Removal:
             try:
                 losses[name] = await self.preview(name, tag, terms, silent)
             except OperationFailed as error:
-                if isinstance(error, LastCopy):
+                if isinstance(error, LastCopy) and name in replaced:
+                    losses[name] = f"any writes to the replaced shard {name} that node {tag} has not handed over"
+                elif isinstance(error, LastCopy):
                     losses[name] = f"the only complete copy of {name}"
                 elif terms.force:
                     losses[name] = f"the only copy of {name} that is available"
@@ -183,10 +186,15 @@ class Removal:
             losses[name] = await self.remove(name, tag, terms, silent)
 
         await for_databases(names, preview)
+        if irreplaceable and not terms.force and replaced.issuperset(irreplaceable):
+            raise LastCopy(
+                f"node {tag} has yet to hand over {', '.join(sorted(irreplaceable))}, which a resharding has replaced. "
+                "To give up any writes that it took after the switch or had not sent by then, add --force."
+            )
         if irreplaceable and not terms.force:
             advice = "" if tag in silent else f"Move it first with: pynori cluster spread --without {tag}. "
             raise LastCopy(
-                f"node {tag} has the only complete copy of {', '.join(sorted(irreplaceable))}. "
+                f"node {tag} has the only complete copy of {', '.join(sorted(set(irreplaceable) - replaced))}. "
                 f"{advice}To accept the loss, add --force."
             )
         if not is_dry_run:
