@@ -18,13 +18,14 @@ import msgspec
 from pynori_core.documents import Batch, CommandResult, id_bucket, stays_within
 
 from pynori import limits
-from pynori.cluster.model.sharding import Shard, State, bitmap
+from pynori.cluster.model.sharding import Buckets, Shard, State, bitmap
 from pynori.documents.contents import Content, read_chunk
 from pynori.documents.database import Database
 from pynori.documents.neighbours import Fetched, Holds, read_for_neighbour
 from pynori.documents.numbers import has_prefix
 from pynori.documents.script_extensions import answer
 from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
+from pynori.orchestrator import departures
 from pynori.orchestrator.commit import Coordinator
 from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, PartState, Transaction, has_receipt
 from pynori.orchestrator.held_parts import StoredPart, copy_contents, problems_of
@@ -35,6 +36,7 @@ from pynori.orchestrator.parts import Part, Split, has_many_new_ids, records_of
 from pynori.orchestrator.shards import Instance, Shards, together
 from pynori.orchestrator.standby import Copies, Progress
 from pynori.orchestrator.succession import Succession
+from pynori.runtime.net.calls import Streamed
 from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling import gil
@@ -336,6 +338,12 @@ class ShardInstance:
                 if size_bytes > FETCH_SIZE_BYTES:
                     break
         return documents
+
+    def serve_departures(self, buckets: Buckets) -> Streamed:
+        return departures.serve(self._database, buckets)
+
+    def serve_adopt_departures(self, source: Sequence[str]) -> Awaitable[None]:
+        return departures.adopt(self._database, self.shards, Instance(*source), self.shard.buckets)
 
     def serve_question(self, question: str) -> bytes:
         with closing(self._database.snapshot()) as snapshot:

@@ -101,6 +101,14 @@ async def _check_indexes(shards: Shards, target: Shard, failed_before: Collectio
             )
 
 
+async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -> None:
+    """Have the instances of a nearly current target adopt the departures of its sources. They make later ones."""
+    for source in shard_map.shards_with(target.buckets):
+        for node in target.members:
+            arguments = (Instance.of(source, source.members[0]),)
+            await shards.network.send(Instance.of(target, node), "adopt departures", arguments)
+
+
 def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
     for target in targets_of(shard_map, source):
         name = feed_name(target, target.members[0])
@@ -160,6 +168,7 @@ class Resharding:
                 return False
             await self._check_original(shard_map)
             await check_nearly_current(self._shards, shard_map)
+            await together(_pass_departures(self._shards, shard_map, target) for target in shard_map.targets)
             await self._fence_and_switch()
         except CannotFinish as error:
             log.error("sharding", f"the resharding is cancelled: {error}", db=self._shards.database)

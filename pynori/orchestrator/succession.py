@@ -15,9 +15,10 @@ from pynori.cluster.model import database_topology
 from pynori.cluster.model.lineage import entries_of
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
-from pynori.errors import Unavailable
+from pynori.errors import PynoriError, Unavailable
+from pynori.orchestrator import departures
 from pynori.orchestrator.resharding import NotReady, report_of
-from pynori.orchestrator.shards import Shards
+from pynori.orchestrator.shards import Instance, Shards
 
 WAIT_S_MAX: Final = 5.0
 LOOK_S: Final = 0.005
@@ -67,6 +68,10 @@ class Succession:
                     while not await self._has_last_writes(shard, node):
                         await asyncio.sleep(pause_s)
                         pause_s = min(1.2 * pause_s, LOOK_S_MAX)
+            if self._shards.network.is_reachable(node):
+                with suppress(TimeoutError, PynoriError):
+                    async with asyncio.timeout(WAIT_S_MAX):
+                        await departures.adopt(self._database, self._shards, Instance.of(shard, node), shard.buckets)
         finally:
             self.awaited = ""
 

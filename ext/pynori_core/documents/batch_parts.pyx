@@ -39,7 +39,7 @@ cdef int command_bucket(const Command* command) noexcept nogil:
 
 cdef inline bint is_for_this_instance(const Command* command) noexcept nogil:
     """Whether every instance gets the command by itself: from replication, from the cluster, or from its own rules."""
-    return command.header.exact or command.header.kind == COMMAND_VERSION or command.header.kind == COMMAND_RESOLVE
+    return command.header.exact or command.header.kind in (COMMAND_VERSION, COMMAND_RESOLVE, COMMAND_DEPART)
 
 
 cdef int command_destination(const Command* command) noexcept nogil:

@@ -391,6 +391,15 @@ cdef class Batch:
         """
         self.add(COMMAND_CHECK, id, expected_change_vector, None, NULL, NULL, 0, NULL, 0)
 
+    def depart(self, str id not None, str collection not None):
+        """Add the departure of an id from a collection, unless it has one, has no row, or is in that collection.
+
+        Raises: InvalidArgument, TooLarge; nothing is added then.
+        """
+        cdef Py_ssize_t size
+        cdef const uint8_t* name = utf8_of(collection, &size)
+        self.add(COMMAND_DEPART, id, None, None, NULL, NULL, 0, name, <size_t>size)
+
     def extend(self, uint8_t kind, str id not None, bytes payload not None, *, bint refuses_first=False,
                bint grows=True):
         """Change extensions of an id, as `payload` says in the kind's own format.

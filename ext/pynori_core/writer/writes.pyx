@@ -11,7 +11,8 @@ from pynori_core.base cimport (
 from pynori_core.documents cimport (
     COMMAND_PURGE, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE, INDEX_ID,
     ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, Command, Item, PurgeOrder, ResultHeader, VectorEntry,
-    departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set, vector_compare,
+    departure_add, departure_find, departures_purge, identifier_key, item_decode, item_vector, position_write,
+    sole_kind, tables_set, vector_compare,
 )
 from pynori_core.trees cimport Value, set_next, table_index_delete, tree_get64
 
@@ -201,6 +202,35 @@ cdef int check(Writer* writer, const Command* command, Output* results, CommandF
 cdef int note_position(Writer* writer, const Command* command, Output* results) noexcept nogil:
     cdef int code = position_write(&writer.tables, command.key, command.header.key_size, command.body)
     return code if code != OK else result_nothing(command, results)
+
+
+cdef int depart(Writer* writer, const Command* command, Output* results) noexcept nogil:
+    """The departure gets the etag of the id's row, as if that had replaced a row of the collection."""
+    cdef Subject subject
+    cdef uint32_t collection = 0
+    cdef int code = subject_start(writer, command, &subject)
+    if code == OK and subject.found:
+        code = collection_resolve(writer, command, &collection)
+        if code == OK and not collection:
+            code = collection_add(writer, command, &collection)
+        if code == OK and (subject.conflicted or subject.cover.collection != collection):
+            code = departure_adopt(writer, &subject, collection)
+    return code if code != OK else result_nothing(command, results)
+
+
+cdef int departure_adopt(Writer* writer, const Subject* subject, uint32_t collection) noexcept nogil:
+    cdef uint64_t etag
+    cdef int code = departure_find(&writer.tables, collection, subject.key, subject.key_size, &etag)
+    if code != E_NOT_FOUND:
+        return code
+    code = OK
+    cdef WriterCollection* slot = collection_slot(writer, collection, &code)
+    if slot == NULL:
+        return code
+    etag = subject.entry.row_id
+    slot.dirty = True
+    slot.record.last_etag = max64(slot.record.last_etag, etag)
+    return departure_add(&writer.tables, collection, subject.key, subject.key_size, subject.id, subject.id_size, etag)
 
 
 cdef int purge(Writer* writer, const Command* command, Output* results) noexcept nogil:

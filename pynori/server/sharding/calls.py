@@ -121,6 +121,8 @@ _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("abort", ShardInstance.serve_abort, Needs.OPEN),
     ("decision", ShardInstance.serve_decision, Needs.OPEN),
     ("chunk", ShardInstance.serve_chunk, Needs.OPEN),
+    ("departures", ShardInstance.serve_departures, Needs.OPEN),
+    ("adopt departures", ShardInstance.serve_adopt_departures, Needs.OPEN),
     ("fetch", ShardInstance.serve_fetch, Needs.SERVING),
     ("question", ShardInstance.serve_question, Needs.SERVING),
     ("has prefix", ShardInstance.serve_has_prefix, Needs.SERVING),

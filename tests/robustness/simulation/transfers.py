@@ -224,7 +224,9 @@ class Transfers:
         yield from (f"{id} is lost" for id in (*BALLAST, *ACCOUNTS, *VAULTS) if load(id) is None)
         # Two instances of a shard may both take writes after a failure, and the resolution of a conflict drops one.
         plan = self._world.plan
-        is_exact = plan.factor == 1 or not plan.armed
+        # The last writes of a lost node may likewise have reached a new shard or instance, and not the one that serves.
+        has_third_copy = "reshard" in plan.weights or plan.imbalance
+        is_exact = plan.factor == 1 or not (plan.armed or (plan.loses_node and has_third_copy))
         for id in (*VAULTS, *(ACCOUNTS if is_exact else ())):
             account = load(id) or {"Balance": 0, "Transfers": []}
             own = [transfer for transfer in stored if id in transfer.amounts]

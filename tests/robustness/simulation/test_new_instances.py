@@ -1,0 +1,56 @@
+"""What the new instances of a resharding or a move get beside the documents."""
+
+import pytest
+
+from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with simulated_cluster(tmp_path, 3) as simulated:
+        yield simulated
+
+
+def reuse_ids(db):
+    """Delete some documents and use their ids in another collection. Return a position from before that."""
+    db.store({f"things/{number}": {} for number in range(12)})
+    position = db.ask("GET", "/changes/page", collection="Things")["Position"]
+    db.save(*({"Type": "DELETE", "Id": f"things/{number}"} for number in range(8)))
+    db.store({f"things/{number}": {} for number in range(8)}, "Others")
+    return position
+
+
+def deleted_since(db, position):
+    changes = db.ask("GET", "/changes/page", collection="Things", position=position)["Changes"]
+    return sorted(change["Id"] for change in changes)
+
+
+def test_each_instance_of_a_new_shard_reports_the_deletion_of_a_reused_id(cluster):
+    db = SimulatedDb(cluster, 0)
+    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Topology": {"Members": ["A"]}}, name=NAME)
+    position = reuse_ids(db)
+    expected = deleted_since(db, position)
+    assert len(expected) == 8
+
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=3, replicationFactor=2)
+    advance_until(cluster, lambda: cluster.nodes[0].find(NAME) is None)
+
+    assert deleted_since(db, position) == expected
+    cluster.nodes[1].crash(lost_power=False)
+    cluster.wait(3)
+    assert deleted_since(db, position) == expected
+
+
+def test_a_moved_shard_reports_the_deletion_of_a_reused_id(cluster):
+    db = SimulatedDb(cluster, 0)
+    shards = {number: {"Members": ["A"]} for number in "012"}
+    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Sharding": {"Shards": shards}}, name=NAME)
+    position = reuse_ids(db)
+    assert cluster.leader.state.sharded.get(NAME).nodes() == ["A"]
+
+    def instance_count():
+        return sum(cluster.nodes[0].find(f"{NAME}${number}") is not None for number in shards)
+
+    advance_until(cluster, lambda: instance_count() == 1)
+
+    assert len(deleted_since(db, position)) == 8
