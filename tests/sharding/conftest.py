@@ -7,7 +7,7 @@ pytest.register_assert_rewrite("tests.sharding.databases")
 from tests.sharding.databases import Pair, running_cluster  # noqa: E402
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def cluster(tmp_path_factory):
     with running_cluster(tmp_path_factory.mktemp("sharding"), 3) as running:
         yield running

@@ -12,7 +12,7 @@ from pynori.drill.launcher import LaunchedServer, find_damage
 from tests.servers import ANY_PORT_URL, ROOT, STOP_SECONDS_MAX
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="package")
 def server_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     """Yield the URL of a server process. After the last test it must stop cleanly and leave sound files."""
     folder = tmp_path_factory.mktemp("server")
