@@ -24,42 +24,58 @@ from pynori.runtime.net.calls import Streamed, close_items
 DEPARTURES_PER_STEP: Final = 1_000
 
 
-async def adopt(database: Database, shards: Shards, source: Instance, buckets: Buckets) -> None:
-    """Add the departures that another instance has for some buckets. Their documents must have been copied."""
-    _, pages = await shards.network.send(source, "departures", (buckets,))
-    try:
-        async for collection, ids in pages:
-            await database.submit_here(_batch_of(collection, ids), is_accepted=True)
-    finally:
-        await close_items(pages)
+class Departures:
+    """Copies departures to one instance. Belongs to its event loop."""
+
+    def __init__(self, database: Database, shards: Shards) -> None:
+        self._database = database
+        self._shards = shards
+        self._adopted: dict[Instance, int] = {}  # by source, the etag up to which its departures are here
+
+    async def adopt(self, source: Instance, buckets: Buckets) -> None:
+        """Add another instance's departures of some buckets. Those whose rows are missing wait for the next call."""
+        adopted, pages = await self._shards.network.send(source, "departures", (buckets, self._adopted.get(source, 0)))
+        try:
+            async for collection, departures in pages:
+                batch, missing_etags = await asyncio.to_thread(self._batch_of, collection, departures)
+                await self._database.submit_here(batch, is_accepted=True)
+                adopted = min([adopted, *(etag - 1 for etag in missing_etags)])
+        finally:
+            await close_items(pages)
+        self._adopted[source] = adopted
+
+    @with_our_errors
+    def _batch_of(self, collection: str, departures: Sequence[tuple[int, str]]) -> tuple[Batch, list[int]]:
+        """Return the commands for some departures, and the etags of those whose ids have no row yet."""
+        batch = Batch()
+        missing_etags = []
+        with closing(self._database.snapshot()) as snapshot:
+            for etag, id in departures:
+                if snapshot.newest(id) is None:
+                    missing_etags.append(etag)
+                else:
+                    batch.depart(id, collection)  # if the old row is here, the writer makes the departure later
+        return batch, missing_etags
+
+
+def serve(database: Database, buckets: Buckets, etag: int) -> Streamed:
+    """Return the last etag, and a stream of pages with a collection and its departures after an etag."""
+    return Streamed(database.last_etag, _pages(database, sharding.union([buckets]), etag))
+
+
+async def _pages(database: Database, buckets: Buckets, since: int) -> AsyncIterator[tuple[str, list[tuple[int, str]]]]:
+    for collection in await asyncio.to_thread(_collections_with_departures, database, since):
+        after = since
+        while departures := await asyncio.to_thread(_next_departures, database, collection, after):
+            after = departures[-1][0]
+            if page := [(etag, id) for etag, id, _ in departures if sharding.contains(buckets, id_bucket(id))]:
+                yield collection, page
 
 
 @with_our_errors
-def _batch_of(collection: str, ids: Sequence[str]) -> Batch:
-    batch = Batch()
-    for id in ids:
-        batch.depart(id, collection)
-    return batch
-
-
-def serve(database: Database, buckets: Buckets) -> Streamed:
-    """Return a stream of pages, each with a collection and ids of these buckets that have left it."""
-    return Streamed(None, _pages(database, sharding.union([buckets])))
-
-
-async def _pages(database: Database, buckets: Buckets) -> AsyncIterator[tuple[str, list[str]]]:
-    for collection in await asyncio.to_thread(_collections_with_departures, database):
-        etag = 0
-        while departures := await asyncio.to_thread(_next_departures, database, collection, etag):
-            etag = departures[-1][0]
-            if ids := [id for _, id, _ in departures if sharding.contains(buckets, id_bucket(id))]:
-                yield collection, ids
-
-
-@with_our_errors
-def _collections_with_departures(database: Database) -> list[str]:
+def _collections_with_departures(database: Database, etag: int) -> list[str]:
     with closing(database.snapshot()) as snapshot:
-        return [name for name, *_ in snapshot.collections() if snapshot.departed_since(name, 0, count=1)]
+        return [name for name, *_ in snapshot.collections() if snapshot.departed_since(name, etag, count=1)]
 
 
 @with_our_errors

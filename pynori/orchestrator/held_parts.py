@@ -66,11 +66,16 @@ class HeldPart:
         self.stored = stored
         self.lock = lock
         self.has_note = False  # it may have one
-        self.is_loaded = False  # an earlier run has left it, so it is older than `since` says
         self.since = asyncio.get_running_loop().time()
+        # When it was last known not to be written. None: an earlier run has left it.
+        self.unwritten_at: float | None = self.since
         self.turn = asyncio.Lock()  # held by whoever stores, applies or drops it
         self.holds = ExitStack()  # on the contents of its attachments
         self.failure = ""  # why it is still there
+
+    def describe(self) -> str:
+        """Return its first ids, for the log."""
+        return ", ".join(dict.fromkeys(command[1] for command in self.stored.part.commands[:LOGGED_IDS_MAX]))
 
 
 class HeldParts(ABC):
@@ -106,7 +111,8 @@ class HeldParts(ABC):
             if stored.version != FORMAT_VERSION:
                 raise Corrupt(f"a prepared part of a batch has the unknown format {stored.version}")
             held = self._add(stored, stored.lock(stored.part.batch()))
-            held.has_note = held.is_loaded = True
+            held.has_note = True
+            held.unwritten_at = None
 
     def _add(self, stored: StoredPart, lock: Lock) -> HeldPart:
         self._locks.take(lock)
@@ -173,8 +179,8 @@ class HeldParts(ABC):
                 return await self._write(held)
             except (BadRequest, Conflict, OperationFailed) as error:
                 # A write that passes the locks has changed a document. Holding them for ever would not help.
-                ids = ", ".join(dict.fromkeys(command[1] for command in held.stored.part.commands[:LOGGED_IDS_MAX]))
-                log.error("sharding", f"a committed part for {ids} cannot be applied: {error}", db=self._database.name)
+                text = f"a committed part for {held.describe()} cannot be applied: {error}"
+                log.error("sharding", text, db=self._database.name)
                 await self._drop(held)
                 return None
 

@@ -66,7 +66,8 @@ class ShardInstance:
         # The threads of the shared pool may all be waiting for fetches, so these cannot run there.
         self._readers = ThreadPoolExecutor(READERS_MAX, "pynori-shard-fetch")
         self._locks = Locks()
-        self._succession = Succession(database, shards)
+        self._departures = departures.Departures(database, shards)
+        self._succession = Succession(database, shards, self._departures)
         self.intents = Intents(database, self._own, self._locks, shards)
         self.copies = Copies(database, self._own, shards)
         self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self._admit_part)
@@ -339,11 +340,12 @@ class ShardInstance:
                     break
         return documents
 
-    def serve_departures(self, buckets: Buckets) -> Streamed:
-        return departures.serve(self._database, buckets)
+    def serve_departures(self, buckets: Buckets, etag: int) -> Streamed:
+        return departures.serve(self._database, buckets, etag)
 
-    def serve_adopt_departures(self, source: Sequence[str]) -> Awaitable[None]:
-        return departures.adopt(self._database, self.shards, Instance(*source), self.shard.buckets)
+    async def serve_adopt_departures(self, sources: Sequence[Sequence[str]]) -> None:
+        for source in sources:
+            await self._departures.adopt(Instance(*source), self.shard.buckets)
 
     def serve_question(self, question: str) -> bytes:
         with closing(self._database.snapshot()) as snapshot:

@@ -38,6 +38,8 @@ class Report(msgspec.Struct, frozen=True):
     instance_id: str
     fence: int | None  # the raft index of the fence behind which its documents have stopped changing
     has_left: bool  # it is being removed from its group, and its documents have stopped changing
+    has_copies_in_doubt: bool  # as a standby, it may lack a part of a batch
+    has_blocked_copies: bool  # it cannot write such a part while the resharding goes on
     vector: str
     last_etag: int
     fed: dict[str, int]  # by the name of each feed, the etag up to which its receiver has everything
@@ -81,9 +83,11 @@ async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
     for source in shard_map.sources:
         if silent := [node for node in source.members if not shards.network.is_reachable(node)]:
             raise NotReady(f"node {', '.join(silent)} is a member of {source.title}, and does not respond")
-        report = await report_of(shards, source, source.members[0])
-        _check_fed(shard_map, source, report, NEARLY_CURRENT_ETAGS)
-        failed_indexes.update(report.index_failures)
+        reports = await together(report_of(shards, source, node) for node in source.members)
+        for report in reports:
+            _check_copies(source, report)
+        _check_fed(shard_map, source, reports[0], NEARLY_CURRENT_ETAGS)
+        failed_indexes.update(reports[0].index_failures)
     for target in shard_map.targets:
         if behind := [*target.topology["Promotables"], *target.topology["Rehabs"]]:
             raise NotReady(f"{target.title} is being copied to node {', '.join(behind)}")
@@ -101,12 +105,31 @@ async def _check_indexes(shards: Shards, target: Shard, failed_before: Collectio
             )
 
 
+def _check_copies(source: Shard, report: Report) -> None:
+    if report.has_blocked_copies:
+        raise CannotFinish(f"{source.title} has lost a node during a batch, of which a new shard may have a part")
+    if report.has_copies_in_doubt:
+        raise NotReady(f"a batch in {source.title} waits for a node that does not respond")
+
+
 async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -> None:
-    """Have the instances of a nearly current target adopt the departures of its sources. They make later ones."""
-    for source in shard_map.shards_with(target.buckets):
-        for node in target.members:
-            arguments = (Instance.of(source, source.members[0]),)
-            await shards.network.send(Instance.of(target, node), "adopt departures", arguments)
+    """Have the instances of a target adopt the departures of its sources, for the documents that they have."""
+    sources = [Instance.of(source, source.members[0]) for source in shard_map.shards_with(target.buckets)]
+    instances = (Instance.of(target, node) for node in target.members)
+    await together(shards.network.send(instance, "adopt departures", (sources,)) for instance in instances)
+
+
+async def _check_replicated(shards: Shards, target: Shard) -> None:
+    """Raise NotReady unless the other members of a target have all that the first one has."""
+    if len(target.members) > 1:
+        first, *others = await together(report_of(shards, target, node) for node in target.members)
+        if not all(_has_writes_of(report, first) for report in others):
+            raise NotReady(f"the members of {target.title} are exchanging their last writes")
+
+
+def _has_writes_of(receiver: Report, sender: Report) -> bool:
+    _, received = entries_of(receiver.vector).get(sender.instance_id, ("", 0))
+    return received >= sender.last_etag
 
 
 def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
@@ -168,6 +191,7 @@ class Resharding:
                 return False
             await self._check_original(shard_map)
             await check_nearly_current(self._shards, shard_map)
+            # Behind the fence, few departures are then left.
             await together(_pass_departures(self._shards, shard_map, target) for target in shard_map.targets)
             await self._fence_and_switch()
         except CannotFinish as error:
@@ -202,9 +226,11 @@ class Resharding:
         while (shard_map := self._map()) is not None:
             try:
                 reports = await together(self._final_reports(shard_map, source, fence) for source in shard_map.sources)
+                await together(_check_replicated(self._shards, target) for target in shard_map.targets)
             except NotReady:
                 await asyncio.sleep(FENCE_LOOK_S)
                 continue
+            await together(_pass_departures(self._shards, shard_map, target) for target in shard_map.targets)
             by_source = {source.number: own for source, own in zip(shard_map.sources, reports, strict=True)}
             vectors = [inherited_vector(shard_map, target, by_source) for target in shard_map.targets]
             pairs = zip(shard_map.targets, vectors, strict=True)
@@ -220,8 +246,7 @@ class Resharding:
         feeder = await report_of(self._shards, source, source.members[0])
         if any(report.fence != fence for report in (feeder, *others)):
             raise NotReady(f"{source.title} is finishing its writes")
-        received = entries_of(feeder.vector)
-        if any(received.get(report.instance_id, ("", 0))[1] < report.last_etag for report in others):
+        if not all(_has_writes_of(feeder, report) for report in others):
             raise NotReady(f"the members of {source.title} are exchanging their last writes")
         _check_fed(shard_map, source, feeder, 0)
         return [feeder, *others]

@@ -119,6 +119,7 @@ class Copies(HeldParts):
 
     def __init__(self, database: Database, own: Instance, shards: Shards) -> None:
         super().__init__(database, own, Locks(), shards)
+        self._blocked: set[bytes] = set()  # the ids of the copies that a resharding keeps from being written
 
     # ---- clients' writes
 
@@ -169,16 +170,24 @@ class Copies(HeldParts):
         """Whether a part may be missing here. No resharding switches then, because its successors would not wait."""
         return any(copy.has_note for copy in self._held.values())
 
+    @property
+    def has_blocked(self) -> bool:
+        """Whether a copy can be written only after the present resharding has been cancelled."""
+        self._blocked &= self._held.keys()
+        return bool(self._blocked)
+
     async def _resolve(self, copy: HeldPart) -> None:
         primary = _primary_of(copy)
         instance = self._own._replace(node=primary.node)
+        asked_at = self._loop.time()
         try:
             state = await decisions.ask_part_state(self._shards, copy.id, instance)
         except PynoriError as error:
             await self._resolve_alone(copy, None if await self._shards.is_gone(instance) else error)
             return
         if state.outcome is Outcome.PENDING:
-            await self._store(copy, missing_until=_etag_in(state.vector, primary.id))
+            copy.unwritten_at = asked_at
+            await self._store(copy)
         elif state.outcome is Outcome.UNKNOWN and state.instance_id != primary.id:
             await self._resolve_alone(copy, None)  # that node may have lost its files
         else:
@@ -198,42 +207,54 @@ class Copies(HeldParts):
     async def _resolve_alone(self, copy: HeldPart, failure: PynoriError | None) -> None:
         """Go on without the primary. failure: why it does not respond, or None if it is lost for good."""
         await self._store(copy)
-        if not await self._is_missing(copy):
+        group = self._shards.map.group(self._own.name)
+        if group is None or not group.is_current:  # a resharding switches only when all parts are written
             await self.drop(copy.id)
             return
+        others = [instance for instance in decisions.instances_of(group) if instance.node != _primary_of(copy).node]
+        results = await decisions.ask_part_states(self._shards, copy.id, others)
+        if await self._may_have_arrived(copy, [result for result in results if isinstance(result, PartState)]):
+            await self.drop(copy.id)
+        elif await self._is_committed(copy):
+            if failure is not None:
+                raise ShardUnavailable(f"it may have written a part that it has not replicated ({failure})")
+            decisions.raise_failure(results)
+            await self._write_lost(copy, group)
+
+    async def _may_have_arrived(self, copy: HeldPart, states: list[PartState]) -> bool:
+        """Return whether the primary may have sent the part to one of the instances that have responded.
+
+        That none has its receipt rules this out only soon after the part was known to be unwritten, since receipts
+        expire and are not passed on. Later, the part is missing unless more of the primary's writes have arrived.
+        """
+        if any(state.outcome is Outcome.APPLIED for state in states):
+            return True
+        primary = _primary_of(copy)
+        received = max((_etag_in(state.vector, primary.id) for state in states), default=0)
+        if copy.unwritten_at is not None and self._loop.time() - copy.unwritten_at < YOUNG_S:
+            await self._store(copy, missing_until=received)
+            return False
+        if received > primary.etag:
+            text = f"node {primary.node} has probably written its part of a batch for {copy.describe()}"
+            log.warn("sharding", f"{text}, so the copy is dropped", db=self._database.name)
+        return received > primary.etag
+
+    async def _is_committed(self, copy: HeldPart) -> bool:
+        """Return whether the batch of a copy is committed. If it was aborted, the copy is dropped."""
         if not copy.stored.is_committed:
             decision = await decisions.find_decision(self._shards, copy.stored.transaction)
             if decision is Outcome.ABORTED:
                 await self.drop(copy.id)
-            if decision is not Outcome.COMMITTED:
-                return
-            await self._store(copy, is_committed=True)  # the receipts that prove it will expire
-        if failure is not None:
-            raise ShardUnavailable(f"it may have written a part that it has not replicated ({failure})")
+            elif decision is Outcome.COMMITTED:
+                await self._store(copy, is_committed=True)  # the receipts that prove it will expire
+        return copy.stored.is_committed
+
+    async def _write_lost(self, copy: HeldPart, group: Shard) -> None:
+        """Write a part that was lost with its primary, unless that may have fed it to the target of a resharding."""
+        if self._shards.map.targets_with(group.buckets):
+            self._blocked.add(copy.id)
+            raise ShardUnavailable("the resharding has to be cancelled first")
         await self._write_late(copy)
-
-    async def _is_missing(self, copy: HeldPart) -> bool:
-        """Return whether the part has certainly reached no other instance. Raises the error of one that may have it.
-
-        That none has its receipt proves this only for a young copy, since receipts expire and are not passed on. An
-        older copy relies on what it found then: the part is missing unless later writes of the primary have arrived.
-        """
-        primary = _primary_of(copy)
-        group = self._shards.map.group(self._own.name)
-        if group is None or not group.is_current:
-            return False  # a resharding switches only when all parts are written
-        others = [instance for instance in decisions.instances_of(group) if instance.node != primary.node]
-        results = await decisions.ask_part_states(self._shards, copy.id, others)
-        states = [result for result in results if isinstance(result, PartState)]
-        if any(state.outcome is Outcome.APPLIED for state in states):
-            return False
-        received = max((_etag_in(state.vector, primary.id) for state in states), default=0)
-        if not copy.is_loaded and self._loop.time() - copy.since < YOUNG_S:
-            await self._store(copy, missing_until=received)
-        elif received > primary.etag:
-            return False
-        decisions.raise_failure(results)
-        return True
 
     async def _store(self, copy: HeldPart, missing_until: int = 0, is_committed: bool = False) -> None:
         """Write the note of a copy that is in doubt, with what has become known about it."""

@@ -16,9 +16,10 @@ from pynori.cluster.model.lineage import entries_of
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, Unavailable
-from pynori.orchestrator import departures
+from pynori.orchestrator.departures import Departures
 from pynori.orchestrator.resharding import NotReady, report_of
 from pynori.orchestrator.shards import Instance, Shards
+from pynori.runtime import log
 
 WAIT_S_MAX: Final = 5.0
 LOOK_S: Final = 0.005
@@ -28,10 +29,11 @@ LOOK_S_MAX: Final = 0.25  # between two looks at a node that has not responded f
 class Succession:
     """Whether one instance has to leave requests to another. Belongs to its event loop."""
 
-    def __init__(self, database: Database, shards: Shards) -> None:
+    def __init__(self, database: Database, shards: Shards, departures: Departures) -> None:
         self.awaited = ""  # the node that has moved away, until its last writes are here
         self._database = database
         self._shards = shards
+        self._departures = departures
         self._moving = ""  # the node of the first Member, while that is about to move away
         self._moved = ""  # the node that was last waited for, while it is still in the group
         self._has_one_copy = False
@@ -69,11 +71,19 @@ class Succession:
                         await asyncio.sleep(pause_s)
                         pause_s = min(1.2 * pause_s, LOOK_S_MAX)
             if self._shards.network.is_reachable(node):
-                with suppress(TimeoutError, PynoriError):
-                    async with asyncio.timeout(WAIT_S_MAX):
-                        await departures.adopt(self._database, self._shards, Instance.of(shard, node), shard.buckets)
+                await self._adopt_departures(shard, node)
         finally:
             self.awaited = ""
+
+    async def _adopt_departures(self, shard: Shard, node: str) -> None:
+        try:
+            async with asyncio.timeout(WAIT_S_MAX):
+                await self._departures.adopt(Instance.of(shard, node), shard.buckets)
+        except (TimeoutError, PynoriError) as error:
+            text = (
+                f"node {node} has not said which ids were used again in other collections ({str(error) or 'timeout'})"
+            )
+            log.warn("sharding", f"{text}. A task that is behind may miss their deletions.", db=shard.name)
 
     async def _has_last_writes(self, shard: Shard, node: str) -> bool:
         present = self._shards.map.group(shard.name)

@@ -41,6 +41,7 @@ def test_the_kept_folder_of_an_unsharded_database_is_not_ignored(cluster):
     delete(db, hard=False)
     with pytest.raises(Refused, match="has left its folder on node A"):
         db.server.ask("PUT", "/admin/databases", {"Sharding": {"Shards": {"0": {}, "1": {}}}}, name=db.name)
+    assert db.server.send("PUT", "/admin/databases", {"Sharding": {"Shards": {"0": {}}}}, name="..").status == 400
 
 
 def test_batches_are_whole_in_the_folders_that_are_kept_under_load(cluster):

@@ -16,7 +16,7 @@ from pynori.errors import NamedDatabaseDoesNotExist, OperationFailed
 
 EMPTIED = "EmptiedNodes"  # in `ShardedDatabase`: the raft ids of the nodes that an operator has emptied
 
-RETIREMENT_S = 20.0
+RETIREMENT_S = 20.0  # several times as long as a retired group stays when all nodes are up
 LOOK_S = 0.1
 
 

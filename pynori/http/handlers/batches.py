@@ -15,6 +15,7 @@ from pynori_core.base import let_go
 from pynori_core.bulk import Save
 
 from pynori.documents.database import Batch, Database
+from pynori.documents.neighbours import ForeignDocument
 from pynori.documents.patch import PatchResult
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
@@ -291,10 +292,16 @@ async def post_waiting(waits: Waits, deferred: Deferred) -> Response:
 
 async def fetch_patched_elsewhere(database: Database, results: Sequence[object]) -> None:
     """Fetch the documents of other shards whose extensions a patch may have changed, for `modified_document`."""
-    for result in results:
-        if isinstance(result, PatchResult) and result.may_have_new_lists and not database.holds(result.id):
-            with suppress(PynoriError):  # the batch is stored, so the lists from before it must do
-                result.read = {result.id: await database.fetch(result.id)}.get
+    patches = (result for result in results if isinstance(result, PatchResult) and result.may_have_new_lists)
+    foreign = [patch for patch in patches if not database.holds(patch.id)]
+    if not foreign or database.neighbours is None:
+        return
+    ids = [patch.id for patch in foreign]
+    with suppress(PynoriError):  # the batch is stored, so the lists from before it must do
+        fetched = zip(ids, await database.neighbours.fetch(ids), strict=True)
+        documents = {id: document for id, document in fetched if isinstance(document, ForeignDocument)}
+        for patch in foreign:
+            patch.read = documents.get
 
 
 def patched_size_bytes(result: object) -> int:

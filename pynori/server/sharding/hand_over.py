@@ -37,6 +37,8 @@ async def report(opened: OpenDatabase) -> Report:
         instance_id=database.id,
         fence=fence if instance.fence == fence else None,
         has_left=has_left,
+        has_copies_in_doubt=instance.copies.are_in_doubt,
+        has_blocked_copies=instance.copies.has_blocked,
         vector=vector,
         last_etag=database.last_etag,
         fed={link.destination.name: link.accepted for link in links if link.confirmed_at is not None},

@@ -8,6 +8,7 @@ from itertools import compress
 from typing import Any, Final
 
 from pynori.cluster.model import sharding, topology
+from pynori.cluster.model.records import check_name
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationFailed, Unavailable
 from pynori.orchestrator.shards import Instance, Network, together
@@ -45,6 +46,7 @@ async def kept_shards(state: ClusterState, network: Network, name: str) -> list[
 
 async def refuse_unsharded_folder(state: ClusterState, network: Network, name: str) -> None:
     """Raise OperationFailed if a deleted unsharded database has left its folder, which shards would not use."""
+    check_name(name)
 
     async def has_folder(node: str) -> bool:
         with suppress(Unavailable):
@@ -55,7 +57,7 @@ async def refuse_unsharded_folder(state: ClusterState, network: Network, name: s
     if holders := list(compress(nodes, await together(map(has_folder, nodes)))):
         raise OperationFailed(
             f"a deleted database '{name}' has left its folder on node {', '.join(holders)}. To use it, create the "
-            "database without shards and divide it. Otherwise move the folder away."
+            "database on that node without shards, and divide it. Otherwise move the folder away."
         )
 
 

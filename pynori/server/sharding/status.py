@@ -8,7 +8,15 @@ from typing import Any, Final
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
-from pynori.orchestrator.resharding import NotReady, Report, check_nearly_current, feed_name, report_of, targets_of
+from pynori.orchestrator.resharding import (
+    CannotFinish,
+    NotReady,
+    Report,
+    check_nearly_current,
+    feed_name,
+    report_of,
+    targets_of,
+)
 from pynori.orchestrator.shards import Shards
 from pynori.server.sharding.changes import shown_topology
 
@@ -78,7 +86,7 @@ async def progress(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
         async with asyncio.timeout(REPORT_S_MAX):
             await check_nearly_current(shards, shard_map)
         waiting_for = "the switch is next"
-    except NotReady as error:
+    except (NotReady, CannotFinish) as error:
         waiting_for = str(error)
     except TimeoutError:
         waiting_for = "a node does not respond"

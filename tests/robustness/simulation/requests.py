@@ -12,7 +12,7 @@ from tests.robustness.simulation.stories import Exchange
 from tests.sharding.databases import Db, Reply
 
 NAME = "shop"
-SERVER_PATHS = ("/admin/resharding", "/admin/databases", "/admin/cluster")
+SERVER_PATHS = ("/admin/resharding", "/admin/databases", "/admin/cluster", "/sharding", "/debug/sharding")
 
 
 class SimulatedDb(Db):
@@ -22,6 +22,7 @@ class SimulatedDb(Db):
         self._cluster = cluster
         self._node = cluster.nodes[position]
         super().__init__(self._node.url, NAME)
+        self.server = self  # so that no request leaves the simulation
 
     def send(self, method, path, body=None, headers=None, **query) -> Reply:
         data = body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()

@@ -41,6 +41,19 @@ def test_each_instance_of_a_new_shard_reports_the_deletion_of_a_reused_id(cluste
     assert deleted_since(db, position) == expected
 
 
+def test_a_slow_copy_reports_the_deletions_of_the_ids_that_come_last(cluster):
+    db = SimulatedDb(cluster, 0)
+    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Topology": {"Members": ["A"]}}, name=NAME)
+    for batch in range(30):
+        db.store({f"ballast/{batch}-{number}": {"Text": "x" * 100} for number in range(10)}, "Ballast")
+    position = reuse_ids(db)
+
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2, replicationFactor=2, bytesPerSecond=12_000)
+    advance_until(cluster, lambda: cluster.nodes[0].find(NAME) is None)
+
+    assert len(deleted_since(db, position)) == 8
+
+
 def test_a_moved_shard_reports_the_deletion_of_a_reused_id(cluster):
     db = SimulatedDb(cluster, 0)
     shards = {number: {"Members": ["A"]} for number in "012"}

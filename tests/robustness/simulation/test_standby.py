@@ -1,5 +1,6 @@
 """The standby of a shard writes its copy of a part if, and only if, the part was lost with its primary."""
 
+import asyncio
 import itertools
 from contextlib import contextmanager
 from unittest import mock
@@ -7,6 +8,8 @@ from unittest import mock
 import pytest
 
 from pynori.orchestrator.commit import Coordinator
+from pynori.orchestrator.resharding import Resharding
+from pynori.replication.outgoing import OutgoingLink
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
 from tests.sharding.databases import Refused, put
 
@@ -51,6 +54,17 @@ def before_the_decision(fault):
 
     with mock.patch.object(Coordinator, "_decide", decide):
         yield
+
+
+def holding_back_siblings(read):
+    """Return a replacement for the `read` of links, with which those between the instances of a group lag."""
+
+    async def read_late(link, *arguments):
+        if link.destination.is_internal and not link.destination.successor:
+            await asyncio.sleep(1)
+        await read(link, *arguments)
+
+    return read_late
 
 
 def remove(cluster, db, tag):
@@ -111,4 +125,24 @@ def test_a_standby_that_has_missed_a_resharding_does_not_repeat_a_part(cluster):
     cluster.network.wake()
 
     advance_until(cluster, lambda: len(cluster.leader.state.sharded.get(NAME).groups) == 2)
+    assert likes(db, second) == 1
+
+
+def test_a_part_that_has_reached_only_a_new_shard_is_not_written_twice(cluster):
+    db, (first, second) = create(cluster, "AB", "CB")
+    db.store({second: {}})
+    sharded = cluster.leader.state.sharded
+    with mock.patch.object(Resharding, "_fence_and_switch", mock.AsyncMock()):
+        db.ask("POST", "/admin/resharding/split", name=NAME, shard=1)
+        cluster.wait(3)
+        with mock.patch.object(OutgoingLink, "_read", holding_back_siblings(OutgoingLink._read)):
+            db.save(put(first, {}), increment(second))
+            cluster.wait(0.3)
+            cluster.nodes[2].crash(lost_power=False)
+        cluster.wait(3)
+        remove(cluster, db, "C")
+        advance_until(cluster, lambda: not copy_count(cluster, 1, 1))
+
+    advance_until(cluster, lambda: sharded.get(NAME).resharding is None)
+    assert "has lost a node during a batch" in db.status()["LastResharding"]["Outcome"]
     assert likes(db, second) == 1
