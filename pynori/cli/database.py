@@ -46,7 +46,7 @@ def list_all(url: str) -> None:
             if groups[field]
         ]
         if each.get("IsSharded"):
-            roles.insert(0, f"{each['ShardCount']} shards")
+            roles.insert(0, f"{each['ShardCount']} shards, replication factor {each['ReplicationFactor']}")
         show(f"{each['Name']:24} {each['State']:28} {'; '.join(roles)}")
         for tag, status in groups["Status"].items():
             if status["LastError"]:
@@ -158,7 +158,8 @@ def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, y
 def set_replication_factor(url: str, name: str, factor: int) -> None:
     """Set how many copies database NAME should have. `pynori cluster spread` makes those that are missing."""
     with server_at(url) as client:
-        if factor < len(nodes := _nodes_of(client, name)):
+        is_one_group = name.lower() in map(str.lower, maintenance.groups_of(client))  # else the server says why not
+        if is_one_group and factor < len(nodes := _nodes_of(client, name)):
             end(exit_codes.FAILED, f"{name} is on {len(nodes)} nodes. Remove a copy with: pynori database remove-node")
         client.call("POST", with_query("/admin/databases/topology/modify", name=name), {"ReplicationFactor": factor})
     say(f"{name} has the replication factor {factor}")

@@ -209,6 +209,11 @@ class ShardMap:
         raise InvalidArgument(f"database '{self.name}' has no shard {number}. Its shards are {known}.")
 
     @property
+    def replication_factor(self) -> int:
+        """The lowest of its shards' replication factors."""
+        return min((int(shard.topology["ReplicationFactor"]) for shard in self.shards), default=0)
+
+    @property
     def retired(self) -> list[Shard]:
         """The groups that have been replaced, and still have instances."""
         return [group for group in self.groups if group.state is State.RETIRED]

@@ -124,6 +124,17 @@ DEFINITIONS = (
 )  # fmt: skip
 
 
+async def _copies_that_fit(request: Request) -> int:
+    """Return the replication factor of a new database. With more than there are nodes, it gets a copy on each."""
+    state = request.server.state
+    asked = request.number("replicationfactor", 1, 0, 1_000)
+    if not state.is_passive and not state.topology_id:
+        await state.driver.read_barrier()  # this node has just joined, and knows only itself
+    if asked > len(topology.nodes(state.topology)):
+        await request.server.databases.catch_up("")
+    return min(asked, len(topology.nodes(state.topology)))
+
+
 async def create(request: Request) -> Response:
     """Create a database from its record; with the `ETag` of an existing record, change `Settings` and `Disabled`."""
     record = request.json_object()
@@ -145,8 +156,7 @@ async def create(request: Request) -> Response:
             index = await request.server.databases.set_disabled(name, disabled)
         updated = {"RaftCommandIndex": index, "Name": name, "Topology": found["Topology"], "NodesAddedTo": []}
         return json_response(updated, status=201)
-    node_count = len(topology.nodes(request.server.state.topology))
-    copies = min(request.number("replicationfactor", 1, 0, 1_000), node_count)  # more than there are nodes: on each one
+    copies = await _copies_that_fit(request)
     record = with_default_shards(record, request.server.settings.default_shard_count)
     if not records.has(name):
         state, network = request.server.state, request.server.sharding.network
@@ -307,6 +317,7 @@ async def _sharded_info(request: Request, name: str) -> dict[str, Any]:
         "IsSharded": True,
         "IsHere": True,  # every node serves it
         "ShardCount": len(shard_map.shards),
+        "ReplicationFactor": shard_map.replication_factor,
         "NodesTopology": nodes_topology(request, shown_topology(shard_map)),
         "BackupInfo": {"LastBackup": wire_time(last_backup)} if last_backup else None,
     }

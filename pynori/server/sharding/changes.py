@@ -254,7 +254,8 @@ def shown_topology(shard_map: ShardMap) -> dict[str, Any]:
     like = (shard_map.shards or shard_map.groups)[0].topology
     ids = (shard_map.id, like["ClusterTransactionIdBase64"])
     shown = database_topology.new(shard_map.nodes(), ids, like["DynamicNodesDistribution"])
-    return {**shown, "Stamp": {**like["Stamp"], "Index": shard_map.topology_index}}
+    stamp = {**like["Stamp"], "Index": shard_map.topology_index}
+    return {**shown, "ReplicationFactor": shard_map.replication_factor, "Stamp": stamp}
 
 
 def _nodes_of(shard: Shard) -> Sequence[str]:

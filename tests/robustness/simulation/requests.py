@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import urlencode
 
-from tests.robustness.simulation.shard_scale import WAIT_S, Cluster
+from tests.robustness.simulation.shard_scale import IDLE_S, WAIT_S, Cluster
 from tests.robustness.simulation.storage import simulated_engine
 from tests.robustness.simulation.stories import Exchange
 from tests.sharding.databases import Db, Reply
@@ -39,11 +39,11 @@ class SimulatedDb(Db):
 
 
 @contextmanager
-def simulated_cluster(directory: Path, count: int) -> Iterator[Cluster]:
+def simulated_cluster(directory: Path, count: int, idle_s: float = IDLE_S) -> Iterator[Cluster]:
     with simulated_engine():
         simulated = Cluster(directory, count)
         try:
-            simulated.form()
+            simulated.form(idle_s)
             yield simulated
         finally:
             for node in simulated.nodes:

@@ -83,13 +83,13 @@ class Cluster:
     def wait(self, seconds: float) -> None:
         self.time.run(self.time.now + seconds)
 
-    def form(self) -> None:
+    def form(self, idle_s: float = IDLE_S) -> None:
         for node in self.nodes:
             node.start()
         self.time.run(WAIT_S, lambda: all(node.is_up for node in self.nodes))
         for node in self.nodes[1:]:
             self.run(self.leader.nodes.add(node.url))
-        self.wait(IDLE_S)
+        self.wait(idle_s)
 
     async def request(self, method: str, path: str, body: Any = None) -> None:
         data = b"" if body is None else json.dumps(body).encode()
