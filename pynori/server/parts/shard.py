@@ -116,6 +116,8 @@ class DatabaseShard(Part):
 
         Another instance may take over a copy and start it from the beginning, and a retired one may return much later.
         """
+        if self._state.node_tag in shard.topology["Promotables"]:
+            self._database.tombstones.hold_a_while(0)  # for the watches of the instance that it replaces in a move
         shard_map = self._state.sharded.maps.get(shard.name.lower())
         others = () if shard_map is None else (group for group in shard_map.groups if not group.is_current)
         if any(sharding.intersection(group.buckets, shard.buckets) for group in others):

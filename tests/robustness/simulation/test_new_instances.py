@@ -1,7 +1,10 @@
 """What the new instances of a resharding or a move get beside the documents."""
 
+from unittest import mock
+
 import pytest
 
+from pynori import limits
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
 
 
@@ -54,16 +57,24 @@ def test_a_slow_copy_reports_the_deletions_of_the_ids_that_come_last(cluster):
     assert len(deleted_since(db, position)) == 8
 
 
-def test_a_moved_shard_reports_the_deletion_of_a_reused_id(cluster):
+def test_a_moved_shard_reports_earlier_deletions_after_a_purge_of_tombstones(tmp_path):
+    with mock.patch.object(limits, "TOMBSTONE_PURGE_INTERVAL_MS", 2_000), simulated_cluster(tmp_path, 3) as cluster:
+        check_deletions_after_moves(cluster)
+
+
+def check_deletions_after_moves(cluster):
     db = SimulatedDb(cluster, 0)
     shards = {number: {"Members": ["A"]} for number in "012"}
     db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Sharding": {"Shards": shards}}, name=NAME)
     position = reuse_ids(db)
+    db.save(*({"Type": "DELETE", "Id": f"things/{number}"} for number in range(8, 12)))
+    db.store({f"later/{number}": {} for number in range(12)}, "Others")  # a purge leaves the last etag
     assert cluster.leader.state.sharded.get(NAME).nodes() == ["A"]
 
     def instance_count():
         return sum(cluster.nodes[0].find(f"{NAME}${number}") is not None for number in shards)
 
     advance_until(cluster, lambda: instance_count() == 1)
+    cluster.wait(10)
 
-    assert len(deleted_since(db, position)) == 8
+    assert len(deleted_since(db, position)) == 12
