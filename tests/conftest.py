@@ -11,6 +11,8 @@ from typing import Any
 
 import pytest
 
+pytest.register_assert_rewrite("tests.sharding.databases")
+
 # Tests of the watch over the disk give their own limits on the command line, which comes before the environment.
 os.environ["PYNORI_STORAGE_FREESPACEWARNPERCENT"] = "0"
 os.environ["PYNORI_STORAGE_FREESPACEREFUSEPERCENT"] = "0"

@@ -69,6 +69,11 @@ def listings(caller):
     )
 
 
+def changes_after_a_posted_position(caller):
+    position = caller.get("changes/page", now="true")["Position"]
+    return sorted(caller.call("POST", "changes/page", {"Position": position}))
+
+
 def lazy_requests(caller):
     prefix = f"/databases/{caller.database}"
     query = waiting_query(QUERIES["script with load"], parameters_of("$company"))
@@ -223,6 +228,7 @@ SCENARIOS = {
     **{f"query: {name}": partial(run_query, text) for name, text in QUERIES.items()},
     "loads": loads,
     "listings": listings,
+    "changes after a posted position": changes_after_a_posted_position,
     "lazy requests": lazy_requests,
     "streams": streams,
     "attachments": attachments,

@@ -2,9 +2,7 @@
 
 import pytest
 
-pytest.register_assert_rewrite("tests.sharding.databases")
-
-from tests.sharding.databases import Pair, running_cluster  # noqa: E402
+from tests.sharding.databases import Pair, running_cluster
 
 
 @pytest.fixture(scope="package")

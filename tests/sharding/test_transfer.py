@@ -7,6 +7,7 @@ from datetime import datetime
 
 import pytest
 import ravendb
+from ravendb.json.metadata_as_dictionary import MetadataAsDictionary
 
 from tests.dumps import every_kind
 from tests.dumps.remote import Remote
@@ -201,7 +202,8 @@ def test_the_official_client_inserts_documents_with_extensions(pair):
             store.initialize()
             with store.bulk_insert() as insert:
                 for number in range(30):
-                    insert.store_as(Thing(number), id := f"things/{number}")
+                    id = f"things/{number}"
+                    insert.store_as(Thing(number), id, MetadataAsDictionary())  # all calls share the default one
                     insert.counters_for(id).increment("Likes", number + 1)
                     with insert.time_series_for(id, "Beats") as series:
                         series.append(datetime(2026, 1, 1), [number])

@@ -119,7 +119,7 @@ def test_bulk_insert_prefix_stream_and_counts(store: DocumentStore) -> None:
     """Ten thousand documents go in through one stream, are counted, listed by prefix, and stream out again."""
     with store.bulk_insert() as bulk:
         for number in range(10_000):
-            bulk.store_as(User(f"user {number}", number % 90), f"users/{number:05}")
+            bulk.store_as(User(f"user {number}", number % 90), f"users/{number:05}", MetadataAsDictionary())
     statistics = store.maintenance.send(GetCollectionStatisticsOperation())
     assert statistics.count_of_documents == 10_000 and statistics.collections == {"Users": 10_000}
     assert store.maintenance.send(GetStatisticsOperation()).count_of_documents == 10_000
