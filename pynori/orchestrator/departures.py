@@ -8,7 +8,7 @@ ETL task or a watch that moves to that instance would miss the deletion.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import closing
 from typing import Final
 
@@ -30,11 +30,11 @@ class Departures:
     def __init__(self, database: Database, shards: Shards) -> None:
         self._database = database
         self._shards = shards
-        self._adopted: dict[Instance, int] = {}  # by source, the etag up to which its departures are here
+        self._adopted: dict[str, int] = {}  # by the id of an instance, the etag up to which its departures are here
 
     async def adopt(self, source: Instance, buckets: Buckets) -> None:
         """Add another instance's departures of some buckets. Those whose rows are missing wait for the next call."""
-        adopted, pages = await self._shards.network.send(source, "departures", (buckets, self._adopted.get(source, 0)))
+        (source_id, adopted), pages = await self._shards.network.send(source, "departures", (buckets, self._adopted))
         try:
             async for collection, departures in pages:
                 batch, missing_etags = await asyncio.to_thread(self._batch_of, collection, departures)
@@ -42,7 +42,7 @@ class Departures:
                 adopted = min([adopted, *(etag - 1 for etag in missing_etags)])
         finally:
             await close_items(pages)
-        self._adopted[source] = adopted
+        self._adopted[source_id] = adopted
 
     @with_our_errors
     def _batch_of(self, collection: str, departures: Sequence[tuple[int, str]]) -> tuple[Batch, list[int]]:
@@ -58,9 +58,10 @@ class Departures:
         return batch, missing_etags
 
 
-def serve(database: Database, buckets: Buckets, etag: int) -> Streamed:
-    """Return the last etag, and a stream of pages with a collection and its departures after an etag."""
-    return Streamed(database.last_etag, _pages(database, sharding.union([buckets]), etag))
+def serve(database: Database, buckets: Buckets, adopted: Mapping[str, int]) -> Streamed:
+    """Return the instance's id and last etag, and pages with a collection and its further departures."""
+    pages = _pages(database, sharding.union([buckets]), adopted.get(database.id, 0))
+    return Streamed((database.id, database.last_etag), pages)
 
 
 async def _pages(database: Database, buckets: Buckets, since: int) -> AsyncIterator[tuple[str, list[tuple[int, str]]]]:

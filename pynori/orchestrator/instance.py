@@ -340,8 +340,8 @@ class ShardInstance:
                     break
         return documents
 
-    def serve_departures(self, buckets: Buckets, etag: int) -> Streamed:
-        return departures.serve(self._database, buckets, etag)
+    def serve_departures(self, buckets: Buckets, adopted: dict[str, int]) -> Streamed:
+        return departures.serve(self._database, buckets, adopted)
 
     async def serve_adopt_departures(self, sources: Sequence[Sequence[str]]) -> None:
         for source in sources:

@@ -23,6 +23,7 @@ from pynori.runtime import log
 FENCE_S: Final = 2.0  # for which requests may be held back
 LOOK_S: Final = 0.2  # between two looks at the copy
 FENCE_LOOK_S: Final = 0.005
+MEMBERS_WAIT_S: Final = 0.5  # by which the members of a target may lag before a fence
 INDEX_WAIT_S: Final = 1.0  # within which the targets' indexes must catch up, before a fence is tried
 RETRY_S_MAX: Final = 60.0  # between two fences
 NEARLY_CURRENT_ETAGS: Final = 2_000  # that a link may be behind when the fence begins
@@ -79,18 +80,18 @@ async def report_of(shards: Shards, group: Shard, node: str) -> Report:
 
 async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
     """Raise NotReady unless a fence would probably be short, and the targets have the indexes that work now."""
+    await _check_copies(shards, shard_map)
     failed_indexes: set[str] = set()
     for source in shard_map.sources:
         if silent := [node for node in source.members if not shards.network.is_reachable(node)]:
             raise NotReady(f"node {', '.join(silent)} is a member of {source.title}, and does not respond")
-        reports = await together(report_of(shards, source, node) for node in source.members)
-        for report in reports:
-            _check_copies(source, report)
-        _check_fed(shard_map, source, reports[0], NEARLY_CURRENT_ETAGS)
-        failed_indexes.update(reports[0].index_failures)
+        report = await report_of(shards, source, source.members[0])
+        _check_fed(shard_map, source, report, NEARLY_CURRENT_ETAGS)
+        failed_indexes.update(report.index_failures)
     for target in shard_map.targets:
         if behind := [*target.topology["Promotables"], *target.topology["Rehabs"]]:
             raise NotReady(f"{target.title} is being copied to node {', '.join(behind)}")
+    await together(_wait_for_members(shards, target, MEMBERS_WAIT_S) for target in shard_map.targets)
     await together(_catch_up(shards, target, "", INDEX_WAIT_S) for target in shard_map.targets)
     await together(_check_indexes(shards, target, failed_indexes) for target in shard_map.targets)
 
@@ -105,11 +106,23 @@ async def _check_indexes(shards: Shards, target: Shard, failed_before: Collectio
             )
 
 
-def _check_copies(source: Shard, report: Report) -> None:
-    if report.has_blocked_copies:
-        raise CannotFinish(f"{source.title} has lost a node during a batch, of which a new shard may have a part")
-    if report.has_copies_in_doubt:
-        raise NotReady(f"a batch in {source.title} waits for a node that does not respond")
+async def _check_copies(shards: Shards, shard_map: ShardMap) -> None:
+    """Raise CannotFinish if a standby in any source has to write a part, and NotReady if one may have to."""
+
+    async def ask(source: Shard, node: str) -> tuple[Shard, Report] | None:
+        with suppress(NotReady):
+            return source, await report_of(shards, source, node)
+        return None
+
+    members = [(source, node) for source in shard_map.sources for node in source.members]
+    results = await together(ask(source, node) for source, node in members if shards.network.is_reachable(node))
+    reports = [result for result in results if result is not None]
+    for source, report in reports:
+        if report.has_blocked_copies:
+            raise CannotFinish(f"{source.title} has lost a node during a batch, of which a new shard may have a part")
+    for source, report in reports:
+        if report.has_copies_in_doubt:
+            raise NotReady(f"a batch in {source.title} waits for a node that does not respond")
 
 
 async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -> None:
@@ -119,12 +132,17 @@ async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -
     await together(shards.network.send(instance, "adopt departures", (sources,)) for instance in instances)
 
 
-async def _check_replicated(shards: Shards, target: Shard) -> None:
-    """Raise NotReady unless the other members of a target have all that the first one has."""
-    if len(target.members) > 1:
-        first, *others = await together(report_of(shards, target, node) for node in target.members)
-        if not all(_has_writes_of(report, first) for report in others):
-            raise NotReady(f"the members of {target.title} are exchanging their last writes")
+async def _wait_for_members(shards: Shards, target: Shard, wait_s: float) -> None:
+    """Return when the other members of a target have all that the first one has now. Raises NotReady."""
+    if len(target.members) == 1:
+        return
+    first = await report_of(shards, target, target.members[0])
+    deadline = asyncio.get_running_loop().time() + wait_s
+    for node in target.members[1:]:
+        while not _has_writes_of(await report_of(shards, target, node), first):
+            if asyncio.get_running_loop().time() > deadline:
+                raise NotReady(f"{target.title} is behind on node {node}")
+            await asyncio.sleep(FENCE_LOOK_S)
 
 
 def _has_writes_of(receiver: Report, sender: Report) -> bool:
@@ -226,7 +244,7 @@ class Resharding:
         while (shard_map := self._map()) is not None:
             try:
                 reports = await together(self._final_reports(shard_map, source, fence) for source in shard_map.sources)
-                await together(_check_replicated(self._shards, target) for target in shard_map.targets)
+                await together(_wait_for_members(self._shards, target, FENCE_S) for target in shard_map.targets)
             except NotReady:
                 await asyncio.sleep(FENCE_LOOK_S)
                 continue

@@ -173,8 +173,7 @@ class Copies(HeldParts):
     @property
     def has_blocked(self) -> bool:
         """Whether a copy can be written only after the present resharding has been cancelled."""
-        self._blocked &= self._held.keys()
-        return bool(self._blocked)
+        return not self._blocked.isdisjoint(self._held)
 
     async def _resolve(self, copy: HeldPart) -> None:
         primary = _primary_of(copy)
@@ -255,6 +254,7 @@ class Copies(HeldParts):
             self._blocked.add(copy.id)
             raise ShardUnavailable("the resharding has to be cancelled first")
         await self._write_late(copy)
+        self._blocked.discard(copy.id)
 
     async def _store(self, copy: HeldPart, missing_until: int = 0, is_committed: bool = False) -> None:
         """Write the note of a copy that is in doubt, with what has become known about it."""

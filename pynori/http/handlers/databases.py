@@ -124,7 +124,7 @@ DEFINITIONS = (
 )  # fmt: skip
 
 
-async def _copies_that_fit(request: Request) -> int:
+async def _choose_replication_factor(request: Request) -> int:
     """Return the replication factor of a new database. With more than there are nodes, it gets a copy on each."""
     state = request.server.state
     asked = request.number("replicationfactor", 1, 0, 1_000)
@@ -156,7 +156,7 @@ async def create(request: Request) -> Response:
             index = await request.server.databases.set_disabled(name, disabled)
         updated = {"RaftCommandIndex": index, "Name": name, "Topology": found["Topology"], "NodesAddedTo": []}
         return json_response(updated, status=201)
-    copies = await _copies_that_fit(request)
+    copies = await _choose_replication_factor(request)
     record = with_default_shards(record, request.server.settings.default_shard_count)
     if not records.has(name):
         state, network = request.server.state, request.server.sharding.network

@@ -8,7 +8,7 @@ from unittest import mock
 import pytest
 
 from pynori.orchestrator.commit import Coordinator
-from pynori.orchestrator.resharding import Resharding
+from pynori.orchestrator.resharding import NEARLY_CURRENT_ETAGS, Resharding
 from pynori.replication.outgoing import OutgoingLink
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
 from tests.sharding.databases import Refused, put
@@ -125,6 +125,26 @@ def test_a_standby_that_has_missed_a_resharding_does_not_repeat_a_part(cluster):
     cluster.network.wake()
 
     advance_until(cluster, lambda: len(cluster.leader.state.sharded.get(NAME).groups) == 2)
+    assert likes(db, second) == 1
+
+
+def test_a_slow_resharding_of_several_shards_does_not_keep_a_lost_part_from_being_written(cluster):
+    db, (first, second) = create(cluster, "AB", "CB")
+    for number in range(40):
+        db.store({f"ballast/{number}": {"Text": "x" * 5_000}, second: {}})
+    db.save(*(put(f"small/{number}", {}) for number in range(3 * NEARLY_CURRENT_ETAGS)))
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=1, replicationFactor=1, bytesPerSecond=100)
+    with (
+        before_the_decision(lambda: cluster.time.after(0.0, lambda: cluster.nodes[2].crash(lost_power=False))),
+        pytest.raises(Refused, match="the batch is stored"),
+    ):
+        db.save(put(first, {}), increment(second))
+    cluster.wait(3)
+    assert "a batch in shard 1" in db.status()["Resharding"]["WaitingFor"]
+
+    remove(cluster, db, "C")
+
+    cluster.wait(5)
     assert likes(db, second) == 1
 
 
