@@ -28,6 +28,8 @@ from pynori.runtime.net.calls import Items, NoResponse
 
 Result = TypeVar("Result")
 
+CANCEL_S_MAX = 1.0  # for which a failure waits for the calls that it has cancelled
+
 # Errors of an instance that the next one would raise too.
 _NO_FAILOVER = (ShardMoved, Overloaded, NoLeader, DatabaseDisabled)
 # Errors of an instance that is coming or going. One of the two nodes has yet to hear of a change of the cluster.
@@ -155,7 +157,7 @@ def may_fail_over(error: BaseException, instance: Instance, writes: bool) -> boo
 
 
 async def together(calls: Iterable[Awaitable[Result]]) -> list[Result]:
-    """Wait for some calls at once. The first failure cancels the others, and is raised."""
+    """Wait for some calls at once. The first failure cancels the others, and is raised when they have ended."""
     pending = list(calls)
     if len(pending) == 1:
         return [await pending[0]]
@@ -165,4 +167,6 @@ async def together(calls: Iterable[Awaitable[Result]]) -> list[Result]:
     except BaseException:
         for future in futures:
             future.cancel()
+        # The caller may close a stream that one of them is reading, which fails until that has stopped.
+        await asyncio.wait(futures, timeout=CANCEL_S_MAX)
         raise

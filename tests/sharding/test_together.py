@@ -1,0 +1,29 @@
+"""Waiting for several calls at once."""
+
+import asyncio
+
+import pytest
+
+from pynori.orchestrator.shards import together
+
+
+def test_the_streams_of_cancelled_calls_can_be_closed_after_a_failure():
+    async def endless():
+        try:
+            await asyncio.Event().wait()
+            yield
+        finally:
+            await asyncio.sleep(0)
+
+    async def fail():
+        await asyncio.sleep(0)
+        raise ValueError("the first failure")
+
+    async def main():
+        stream = endless()
+        with pytest.raises(ValueError, match="the first failure"):
+            await together([anext(stream), fail()])
+        assert not stream.ag_running
+        await stream.aclose()
+
+    asyncio.run(main())
