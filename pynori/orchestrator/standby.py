@@ -212,41 +212,39 @@ class Copies(HeldParts):
             return
         others = [instance for instance in decisions.instances_of(group) if instance.node != _primary_of(copy).node]
         results = await decisions.ask_part_states(self._shards, copy.id, others)
-        if await self._may_have_arrived(copy, [result for result in results if isinstance(result, PartState)]):
-            await self.drop(copy.id)
-        elif await self._is_committed(copy):
+        await self._drop_if_arrived(copy, [result for result in results if isinstance(result, PartState)])
+        if copy.id in self._held and not copy.stored.is_committed:
+            await self._follow_decision(copy)
+        if copy.id in self._held and copy.stored.is_committed:
             if failure is not None:
                 raise ShardUnavailable(f"it may have written a part that it has not replicated ({failure})")
             decisions.raise_failure(results)
             await self._write_lost(copy, group)
 
-    async def _may_have_arrived(self, copy: HeldPart, states: list[PartState]) -> bool:
-        """Return whether the primary may have sent the part to one of the instances that have responded.
+    async def _drop_if_arrived(self, copy: HeldPart, states: list[PartState]) -> None:
+        """Drop a copy if the primary may have sent the part to one of the instances that have responded.
 
         That none has its receipt rules this out only soon after the part was known to be unwritten, since receipts
         expire and are not passed on. Later, the part is missing unless more of the primary's writes have arrived.
         """
-        if any(state.outcome is Outcome.APPLIED for state in states):
-            return True
         primary = _primary_of(copy)
         received = max((_etag_in(state.vector, primary.id) for state in states), default=0)
-        if copy.unwritten_at is not None and self._loop.time() - copy.unwritten_at < YOUNG_S:
+        if any(state.outcome is Outcome.APPLIED for state in states):
+            await self.drop(copy.id)
+        elif copy.unwritten_at is not None and self._loop.time() - copy.unwritten_at < YOUNG_S:
             await self._store(copy, missing_until=received)
-            return False
-        if received > primary.etag:
+        elif received > primary.etag:
             text = f"node {primary.node} has probably written its part of a batch for {copy.describe()}"
             log.warn("sharding", f"{text}, so the copy is dropped", db=self._database.name)
-        return received > primary.etag
+            await self.drop(copy.id)
 
-    async def _is_committed(self, copy: HeldPart) -> bool:
-        """Return whether the batch of a copy is committed. If it was aborted, the copy is dropped."""
-        if not copy.stored.is_committed:
-            decision = await decisions.find_decision(self._shards, copy.stored.transaction)
-            if decision is Outcome.ABORTED:
-                await self.drop(copy.id)
-            elif decision is Outcome.COMMITTED:
-                await self._store(copy, is_committed=True)  # the receipts that prove it will expire
-        return copy.stored.is_committed
+    async def _follow_decision(self, copy: HeldPart) -> None:
+        """Drop a copy if its batch was aborted, and make a note if it was committed."""
+        decision = await decisions.find_decision(self._shards, copy.stored.transaction)
+        if decision is Outcome.ABORTED:
+            await self.drop(copy.id)
+        elif decision is Outcome.COMMITTED:
+            await self._store(copy, is_committed=True)  # the receipts that prove it will expire
 
     async def _write_lost(self, copy: HeldPart, group: Shard) -> None:
         """Write a part that was lost with its primary, unless that may have fed it to the target of a resharding."""
