@@ -177,6 +177,7 @@ class Resharding:
         self._propose = propose
         self._now = now
         self._checked_nodes: set[str] = set()  # whose unsharded instance has no documents that an index wrote
+        self._last_failure = ""
 
     def _map(self) -> ShardMap | None:
         """Return the present map, or None if this resharding has ended."""
@@ -194,11 +195,20 @@ class Resharding:
         retry_s = FENCE_S
         while (shard_map := self._map()) is not None:
             pause_s = LOOK_S
-            with suppress(PynoriError, NotReady):
+            try:
                 if await self._step(shard_map):
                     pause_s, retry_s = retry_s, min(2 * retry_s, RETRY_S_MAX)
+            except NotReady:
+                pass  # the status shows what it waits for
+            except PynoriError as error:
+                self._log_failure(error.message)
             if self._map() is not None:
                 await asyncio.sleep(pause_s)
+
+    def _log_failure(self, reason: str) -> None:
+        if reason != self._last_failure:
+            log.warn("sharding", f"the switch to the new shards is put off: {reason}", db=self._shards.database)
+        self._last_failure = reason
 
     async def _step(self, shard_map: ShardMap) -> bool:
         """Take the next step. Return whether that was a fence."""
@@ -236,7 +246,8 @@ class Resharding:
             async with asyncio.timeout(FENCE_S):
                 groups = await self._hand_over(fence)
             await self._command("switch", fence=fence, at=self._now(), **groups)
-        except (TimeoutError, NotReady, PynoriError):
+        except (TimeoutError, NotReady, PynoriError) as error:
+            self._log_failure(str(error) or f"they did not get the last writes within {FENCE_S:g} seconds")
             await self._command("fence", is_fenced=False)
 
     async def _hand_over(self, fence: int) -> dict[str, Any]:

@@ -5,6 +5,9 @@ from unittest import mock
 import pytest
 
 from pynori import limits
+from pynori.errors import OperationFailed
+from pynori.orchestrator.departures import Departures
+from pynori.runtime import log
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
 
 
@@ -54,6 +57,22 @@ def test_a_slow_copy_reports_the_deletions_of_the_ids_that_come_last(cluster):
     db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2, replicationFactor=2, bytesPerSecond=12_000)
     advance_until(cluster, lambda: cluster.nodes[0].find(NAME) is None)
 
+    assert len(deleted_since(db, position)) == 8
+
+
+def test_a_failure_that_puts_the_switch_off_is_logged_once(cluster):
+    db = SimulatedDb(cluster, 0)
+    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Topology": {"Members": ["A"]}}, name=NAME)
+    position = reuse_ids(db)
+
+    failure = OperationFailed("the disk has failed")
+    with mock.patch.object(Departures, "adopt", side_effect=failure) as adopt, mock.patch.object(log, "warn") as warn:
+        db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2)
+        advance_until(cluster, lambda: adopt.call_count > 10)
+    warnings = [call.args[1] for call in warn.call_args_list if call.args[0] == "sharding"]
+    assert warnings == ["the switch to the new shards is put off: the disk has failed"]
+
+    advance_until(cluster, lambda: cluster.nodes[0].find(NAME) is None)
     assert len(deleted_since(db, position)) == 8
 
 
