@@ -28,6 +28,8 @@ from replay import Replay, http_request
 import pynori
 
 DOCUMENT_COUNT = 20_000
+BATCHED_DOCUMENT_COUNT = 200_000
+BATCH_SIZE = 1_000
 CONNECTIONS = 16
 IDS = [f"orders/{number}" for number in range(DOCUMENT_COUNT)]
 INDEX = {"Name": "Orders", "Maps": ["from o in docs.Orders select new { o.Company, o.Total, o.Note }"]}
@@ -182,21 +184,35 @@ def replayed(
     return measure
 
 
+def save_singly(database: pynori.Database) -> None:
+    body = order(0)
+    for id in IDS[:6_000]:
+        database.put(id, body)
+
+
+def save_in_batches(database: pynori.Database) -> None:
+    for start in range(0, BATCHED_DOCUMENT_COUNT, BATCH_SIZE):
+        with database.batch() as batch:
+            for number in range(start, start + BATCH_SIZE):
+                batch.put(f"orders/{number}", order(number))
+
+
 def compare_shares(servers: Servers, options: argparse.Namespace) -> None:
     url = next(iter(servers))
-    body = order(0)
     print("each node's CPU time for the same writes and their indexing, in seconds; its share of the documents")
-    for name, tags in (("whole", ""), ("divided", "ABCA")):
-        create(url, name, tags)
-        fetch("PUT", f"{url}/databases/{name}/admin/indexes", {"Indexes": [INDEX]})
-        before = cpu_seconds(servers)
-        with pynori.open(f"{url}/{name}") as database:
-            for id in IDS[:6_000]:
-                database.put(id, body)
-        wait_for_index(url, name)
-        used = [after - first for first, after in zip(before, cpu_seconds(servers), strict=True)]
-        shares = [tags.count(tag) / len(tags) if tags else float(tag == "A") for tag in "ABC"]
-        print(f"{name:10}", *(f"{seconds:6.2f} s ({share:.0%})" for seconds, share in zip(used, shares, strict=True)))
+    for save in (save_singly, save_in_batches):
+        for layout, tags in (("whole", ""), ("divided", "ABCA")):
+            name = f"{save.__name__}.{layout}"
+            create(url, name, tags)
+            fetch("PUT", f"{url}/databases/{name}/admin/indexes", {"Indexes": [INDEX]})
+            before = cpu_seconds(servers)
+            with pynori.open(f"{url}/{name}") as database:
+                save(database)
+            wait_for_index(url, name)
+            used = [after - first for first, after in zip(before, cpu_seconds(servers), strict=True)]
+            shares = [tags.count(tag) / len(tags) if tags else float(tag == "A") for tag in "ABC"]
+            columns = (f"{seconds:6.2f} s ({share:.0%})" for seconds, share in zip(used, shares, strict=True))
+            print(f"{name:24}", *columns)
 
 
 # ---------------------------------------------------------------- 3 shards on one node
