@@ -5,6 +5,8 @@ import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack
 
+import pytest
+
 from tests.access.conftest import definition
 from tests.secured import secured_server
 from tests.security.test_encrypted_server import ok
@@ -52,6 +54,36 @@ def test_shards_on_one_node_give_each_page_on_the_fast_path(cluster, plain):
         text = "from Things where Serial > $least order by Kind, Serial desc"
         for start in range(0, 45, 4):
             same(Pair(plain, db), text, QueryParameters={"least": start % 3}, Start=start, PageSize=start % 7)
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "from Things where id() = cmpxchg('chosen')",
+        "from Things where startsWith(id(), cmpxchg('chosen')) order by Serial",
+        "from Things where Next = cmpxchg('chosen')",
+        "from Things group by Next where Next = cmpxchg('chosen') select Next, count()",
+    ],
+)
+def test_a_query_reads_the_compare_exchange_value_that_was_just_written(cluster, plain, text):
+    with cluster.database(3) as db:
+        fill(Pair(plain, db))
+        indexes = {plain.name: 0, db.name: 0}
+        for number, node in enumerate(cluster.nodes * 3, 1):
+            pair = Pair(plain, db.through(node))
+            for database in pair:
+                value = {"Object": f"things/{number}"}
+                written = database.ask("PUT", "/cmpxchg", value, key="chosen", index=indexes[database.name])
+                indexes[database.name] = written["Index"]
+            assert same(pair, text)["Results"]
+
+
+def test_a_deletion_by_query_takes_an_id_from_a_compare_exchange_value(cluster):
+    with cluster.database(3) as db:
+        db.store({"things/1": {}, "things/2": {}})
+        db.ask("PUT", "/cmpxchg", {"Object": "things/2"}, key="chosen", index=0)
+        db.finish(db.ask("DELETE", "/queries", {"Query": "from Things where id() = cmpxchg('chosen')"}))
+        assert [db.load(id) is None for id in ("things/1", "things/2")] == [False, True]
 
 
 def test_a_node_without_a_shard_serves_queries(cluster, plain):

@@ -318,6 +318,8 @@ async def plan_request_now(request: Request, query: QueryRequest) -> PlannedQuer
     find = compare_exchange.finder(state, request.database_name)
     raft_index = 0
     if reads_cluster_state(query.text):  # only then, because reading the record copies it
+        if request.is_routed:  # the client may have written a value through another node
+            await server.databases.catch_up("")
         raft_index = compare_exchange.versioner(state, opened.record)()
     if opened.database.neighbours is not None and request.flag(MERGED):
         from pynori.server.sharding.merged_queries import plan_merged_query  # slow to import

@@ -7,7 +7,6 @@ The request goes to any shard, with the query key `merged`. Its ordinary handler
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
 
 import msgspec
 
@@ -17,11 +16,13 @@ from pynori.http.core.response import Answer, settle
 from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.queries import MERGED, body_for_url
 from pynori.http.sharded.orchestrator import Orchestrator
+from pynori.http.sharded.query_parts import catch_up_for
 from pynori.queries.plan.planner import selects_by_terms
 from pynori.queries.request import QueryRequest
 from pynori.queries.service import parsed
 from pynori.queries.values import Values
 from pynori.rql.ast import Query, SourceKind
+from pynori.runtime.net.calls import Streamed
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding import partial_results
@@ -79,9 +80,10 @@ def _note_merge_errors(opened: OpenDatabase, index_name: str, messages: list[str
     opened.indexes.find(index_name).note_merge_errors(messages)
 
 
-def _serve_partial_result(server: Server, opened: OpenDatabase, json: bytes) -> Any:
+async def _serve_partial_result(server: Server, opened: OpenDatabase, json: bytes) -> Streamed:
     question = msgspec.json.decode(json, type=partial_results.Question)
     request = question.request
+    await catch_up_for(server, request)
     find = compare_exchange.finder(server.state, opened.name)
     values = Values(request.parameters, question.now, find, request.written, request.exact_numbers)
-    return partial_results.serve(server, opened, question, values)
+    return await partial_results.serve(server, opened, question, values)

@@ -111,7 +111,7 @@ def _start(server: Server, opened: OpenDatabase, order: Order) -> Operation:
 
 async def open_for_ids(server: Server, shards: Shards, request: QueryRequest) -> ShardedQuery:
     """Open a query whose results are the ids of documents, with the present map. The caller must close it."""
-    plan, values = await plan_without_index(server, shards.database, request)
+    plan, values = await plan_without_index(server, shards.map.record_name, request)
     by_query.refuse_groups(selects_by_terms(plan.query))
     query = ShardedQuery(shards, shards.map, request, plan, values, wants_ids=True)
     await query.open()

@@ -38,7 +38,8 @@ _NOT_FOR_SHARDS: Final = ("id", "include", "cmpxchg", "revisions", "metadataonly
 
 def load(orchestrator: Orchestrator, ids: list[str]) -> Reply:
     query = orchestrator.request.query
-    if "include" not in query and "revisions" not in query and len(ids) <= limits.LOOP_ITEMS_MAX:
+    includes_more = "include" in query or "revisions" in query or "cmpxchg" in query
+    if not includes_more and len(ids) <= limits.LOOP_ITEMS_MAX:
         shard = orchestrator.map.shard_of(ids[0] if ids else "")
         if len(ids) < 2 or all(orchestrator.map.shard_of(id) is shard for id in ids):
             return orchestrator.forward(shard)
@@ -127,6 +128,8 @@ class _Load:
         text = b"," + encode_json(members)[1:-1] if members else b""
         if not (self._value_paths or self._guards):
             return text
+        if self._value_paths:  # the client may have written them through another node
+            await self._request.server.databases.catch_up("")
         find = compare_exchange.finder(self._request.server.state, self._orchestrator.map.record_name)
         return text + documents.values_member(self._value_keys, find, self._guards)
 

@@ -44,9 +44,15 @@ SERIES_CALL: Final = "query series"
 decode_request = msgspec.json.Decoder(QueryRequest).decode
 
 
-async def plan_without_index(server: Server, database: str, request: QueryRequest) -> tuple[Plan, Values]:
-    """Plan a query as far as that needs no open database."""
-    find = compare_exchange.finder(server.state, database)
+async def catch_up_for(server: Server, request: QueryRequest) -> None:
+    """Have this node get the latest compare-exchange values if a query reads any. The client may have used another."""
+    if reads_cluster_state(request.text):
+        await server.databases.catch_up("")
+
+
+async def plan_without_index(server: Server, group_name: str, request: QueryRequest) -> tuple[Plan, Values]:
+    """Plan a query as far as that needs no open database. Any group of the database will do."""
+    find = compare_exchange.finder(server.state, group_name)
     values = Values(request.parameters, server.clock.now(), find, request.written, request.exact_numbers)
     return await gil.run(request.is_long, lambda: plan(parsed(request), request, values)), values
 
@@ -119,6 +125,7 @@ class QueryParts:
 
     async def _plan(self, opened: OpenDatabase, request: QueryRequest, new_index: NewIndex) -> PlannedQuery:
         """Plan a query. This node may have yet to hear of an index that another one has just created."""
+        await catch_up_for(self._server, request)
         if new_index is NewIndex.REFUSE:
             with suppress(IndexDoesNotExist):
                 return await self._plan_now(opened, request, creates_index=False)

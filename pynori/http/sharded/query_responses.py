@@ -31,7 +31,7 @@ Results = AsyncIterator[list[bytes]]  # in batches, of which none is empty
 
 async def open_query(orchestrator: Orchestrator, request: QueryRequest) -> ShardedQuery:
     """Open a query of documents on the shards. The caller must close it."""
-    plan, values = await plan_without_index(orchestrator.request.server, orchestrator.map.name, request)
+    plan, values = await plan_without_index(orchestrator.request.server, orchestrator.map.record_name, request)
     query = ShardedQuery(orchestrator.shards, orchestrator.map, request, plan, values, wants_ids=False)
     await query.open(partial(open_quickly, orchestrator.request.server, request))
     return query

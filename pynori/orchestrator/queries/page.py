@@ -21,6 +21,7 @@ from pynori.orchestrator.shards import Shards, together
 from pynori.queries.plan.planner import Access, Plan
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
 from pynori.queries.results.execution import Distinct, Facts, etag_number
+from pynori.queries.service import reads_cluster_state
 from pynori.queries.sharded.part import (
     GAP,
     KEYS_BATCH,
@@ -136,6 +137,8 @@ class ShardedQuery:
         """Return the shards whose documents the response depends on, and hence its etag."""
         plan = self.plan
         if plan.access is not Access.IDS or not plan.ids or plan.query.includes or reads_other_shards(plan.query):
+            return self._map.all_shards()
+        if reads_cluster_state(self.request.text):  # the shards may know later values, which name other ids
             return self._map.all_shards()
         return list({shard.number: shard for shard in map(self._map.shard_of, plan.ids)}.values())
 
