@@ -162,8 +162,12 @@ async def together(calls: Iterable[Awaitable[Result]]) -> list[Result]:
     if len(pending) == 1:
         return [await pending[0]]
     futures = [asyncio.ensure_future(call) for call in pending]
+    results = asyncio.gather(*futures)
+    results.add_done_callback(asyncio.Future.exception)  # a cancelled caller does not take it
     try:
-        return await asyncio.gather(*futures)
+        # Awaited directly, it would raise a failure in the place of the caller's cancellation if both came at once.
+        await asyncio.wait([results])
+        return results.result()
     except BaseException:
         for future in futures:
             future.cancel()

@@ -27,3 +27,18 @@ def test_the_streams_of_cancelled_calls_can_be_closed_after_a_failure():
         await stream.aclose()
 
     asyncio.run(main())
+
+
+def test_a_failure_does_not_hide_a_cancellation():
+    async def fail_when_cancelled():
+        try:
+            await asyncio.Event().wait()
+        finally:
+            raise ValueError("a failure")
+
+    async def main():
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.001):
+                await together([fail_when_cancelled(), asyncio.Event().wait()])
+
+    asyncio.run(main())
