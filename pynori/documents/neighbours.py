@@ -170,22 +170,22 @@ class BlockingReads:
         return as_read(self.fetch([id])[0], conflict_raises)
 
     def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
-        return self._wait_for(self.neighbours.fetch(ids, has_json))
+        return self.wait_for(self.neighbours.fetch(ids, has_json))
 
     def has_prefix(self, prefix: str) -> bool:
-        return self._wait_for(self.neighbours.has_prefix(prefix))
+        return self.wait_for(self.neighbours.has_prefix(prefix))
 
     def read_rows(
         self, id: str | None, read: str, arguments: Sequence[Any], options: Mapping[str, Any]
     ) -> list[ForeignRow]:
-        return self._wait_for(self.neighbours.imports.read_rows(id, read, arguments, options))
+        return self.wait_for(self.neighbours.imports.read_rows(id, read, arguments, options))
 
     def ask(self, topic: str, id: str, *values: Any) -> Any:
         """Return the result of a script's question about another shard's document."""
         question = msgspec.json.encode((topic, id, *values)).decode()
-        return msgspec.json.decode(self._wait_for(self.neighbours.ask(id, question)))
+        return msgspec.json.decode(self.wait_for(self.neighbours.ask(id, question)))
 
-    def _wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
+    def wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
         import asyncio  # an embedded database opens without it
 
         if asyncio._get_running_loop() is self._loop:

@@ -34,6 +34,12 @@ INDEXES = [
         "Name": "Things/Boosted",
         "Maps": ["map('Things', t => ({Count: t.Serial == 7 ? boost(3, 2) : t.Count, Serial: t.Serial}))"],
     },
+    {
+        "Name": "Owners",
+        "Maps": ["from t in docs.Things select new { t.Owner, Count = 1 }"],
+        "Reduce": "from r in results group r by r.Owner into g "
+        "select new { Owner = g.Key, Count = g.Sum(r => r.Count) }",
+    },
     {"Name": "Things/ByTag", "Maps": ["map('Things', t => t.Tags.map(tag => ({Tag: tag, Serial: t.Serial})))"]},
     {
         "Name": "All/ByName",
@@ -196,6 +202,9 @@ def test_random_queries_give_the_results_of_an_unsharded_database(cluster, fille
         "declare timeseries heat(d) { from d.Heat } from Things as t order by Serial "
         "select { Heat: heat(load(t.Owner) || t) } limit 12",
         "from Things as t order by Serial load t.Owner as o select o limit 40",
+        "from Things group by Owner order by Owner select Owner, count() include counters(Owner, 'n')",
+        "from Things group by Owner order by Owner select Owner, count() include timeseries(Owner, 'Heat')",
+        "from index Owners as g order by Owner load g.Owner as o select timeseries(from o.Heat)",
         "from Things order by Serial limit 3 include cmpxchg(Owner)",
         "from Things as t order by Serial load t.Owner as o filter o.Serial > 1004 or id(o) = 'owners/1' limit 20",
         "from Things as t order by Serial load t.Owner as o filter o.Name = null select t.Owner",

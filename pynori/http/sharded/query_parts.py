@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import closing, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 import msgspec
 
@@ -18,9 +18,8 @@ from pynori.cluster.model.sharding import Shard
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, Unavailable, with_our_errors
 from pynori.http.handlers import compare_exchange
 from pynori.orchestrator.queries.cursors import MEMBERS_CALL, OPEN_CALL, READ_CALL
-from pynori.orchestrator.queries.members import EXTENSIONS_CALL
-from pynori.orchestrator.queries.page import INDEX_CALL, NewIndex, encode_request
-from pynori.orchestrator.shards import Shards
+from pynori.orchestrator.queries.members import EXTENSIONS_CALL, SERIES_CALL, call_for_series
+from pynori.orchestrator.queries.page import INDEX_CALL, NewIndex
 from pynori.queries.json_text import decode, encode
 from pynori.queries.plan.planner import Plan, plan
 from pynori.queries.request import QueryRequest
@@ -38,8 +37,6 @@ from pynori.server.sharding.calls import Needs
 
 if TYPE_CHECKING:
     from pynori.queries.results.series_query import SeriesResult
-
-SERIES_CALL: Final = "query series"
 
 decode_request = msgspec.json.Decoder(QueryRequest).decode
 
@@ -110,8 +107,8 @@ class QueryParts:
         instance = opened.shard.instance
         assert instance is not None
         instance.admit()  # it may have waited for its index
-        call_for_series = partial(_call_for_series, instance.shards, request)
-        part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, call_for_series)
+        run_series = partial(call_for_series, instance.shards, request)
+        part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, run_series)
         threads = self._server.query_threads
         if part.may_block or request.is_long or opened.database.cold_reads.are_likely:
             opening, execution = await threads.run(part.open, planned.job)
@@ -210,16 +207,6 @@ class QueryParts:
             job, execution = self._open.pop(id)
             job.cancel(OperationCanceled("the query was cancelled because its client disconnected"))
             execution.close()
-
-
-async def _call_for_series(
-    shards: Shards, request: QueryRequest, owner_id: str, key: str | int, id: str, bound_json: bytes
-) -> SeriesResult:
-    from pynori.queries.results.series_query import SeriesResult
-
-    arguments = (encode_request(request), key, id, bound_json)
-    result = await shards.retrying(lambda: shards.call(shards.map.shard_of(owner_id), SERIES_CALL, *arguments))
-    return msgspec.convert(result, SeriesResult)
 
 
 class _Lease(AsyncIterator[NoReturn]):

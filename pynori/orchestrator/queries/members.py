@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
@@ -15,13 +15,19 @@ from pynori.cluster.model.sharding import ShardMap
 from pynori.documents.counters import check_included
 from pynori.documents.neighbours import Fetched, ForeignDocument, as_read
 from pynori.orchestrator.instance import fetched_in_order
+from pynori.orchestrator.queries.page import encode_request
 from pynori.orchestrator.shards import Shards, together
+from pynori.queries.request import QueryRequest
 from pynori.queries.results.extensions import WantedExtensions, WantedRevisions, join_names
 from pynori.queries.results.includes import check_included_count, included_member
 from pynori.queries.sharded.part import Members
 from pynori.text.filters import lower
 
+if TYPE_CHECKING:
+    from pynori.queries.results.series_query import SeriesResult
+
 EXTENSIONS_CALL: Final = "query extensions"
+SERIES_CALL: Final = "query series"
 
 _decode_extensions = msgspec.json.Decoder(dict[str, dict[str, msgspec.Raw] | list[msgspec.Raw]]).decode
 
@@ -50,10 +56,24 @@ async def further_members(shards: Shards, parts: Sequence[Members]) -> dict[str,
     members: dict[str, Any] = {}
     for part in parts:
         _add_annotations(members, msgspec.json.decode(part.annotations))
-    wanted = [part.extensions for part in parts if part.extensions != WantedExtensions()]
-    if wanted:
-        members |= await shards.retrying(partial(_read_extensions, shards, wanted))
-    return members
+    return members | await included_extensions(shards, [part.extensions for part in parts])
+
+
+async def included_extensions(shards: Shards, parts: Sequence[WantedExtensions]) -> dict[str, Any]:
+    """Return the members of the response that have counters, time series and revisions."""
+    wanted = [part for part in parts if part != WantedExtensions()]
+    return await shards.retrying(partial(_read_extensions, shards, wanted)) if wanted else {}
+
+
+async def call_for_series(
+    shards: Shards, request: QueryRequest, owner_id: str, key: str | int, id: str, bound_json: bytes
+) -> SeriesResult:
+    """Run a time-series query in the shard that has the series."""
+    from pynori.queries.results.series_query import SeriesResult  # slow to import
+
+    arguments = (encode_request(request), key, id, bound_json)
+    result = await shards.retrying(lambda: shards.call(shards.map.shard_of(owner_id), SERIES_CALL, *arguments))
+    return msgspec.convert(result, SeriesResult)
 
 
 def _add_annotations(members: dict[str, Any], annotations: dict[str, Any]) -> None:

@@ -523,9 +523,12 @@ class Execution:
     def _ending(self) -> dict[str, Any]:
         ending = self.facts.ending(self._includes.paths, self._clock, self._began_ms)
         ending.update(self._annotations())
-        ending.update(self._includes.extension_members(self._snapshot))
+        ending.update(self._extension_members())
         ending.update(self.facts.more)
         return ending
+
+    def _extension_members(self) -> dict[str, Any]:
+        return self._includes.extension_members(self._snapshot)
 
     def _annotations(self) -> dict[str, Any]:
         """Return the members of the response that need no further document."""

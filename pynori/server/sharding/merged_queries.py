@@ -6,11 +6,11 @@ for as long as the indexes of the shards do not change.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Hashable, Iterable, Iterator
+from collections.abc import AsyncIterator, Hashable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot
@@ -19,6 +19,7 @@ from pynori_core.index import IndexStore
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
+from pynori.documents.neighbours import BlockingReads
 from pynori.documents.script_extensions import ANSWERS
 from pynori.errors import LimitExceeded, PynoriError, ShardMoved
 from pynori.indexes.auto import AutoIndexDefinition, to_build
@@ -28,7 +29,9 @@ from pynori.indexes.group_parts import Part, auto_parts
 from pynori.indexes.index import Index
 from pynori.indexes.progress import check_shards
 from pynori.indexes.tables import Definition, definition_from_json
+from pynori.orchestrator.queries.members import call_for_series, included_extensions
 from pynori.orchestrator.shards import Instance, Shards, together
+from pynori.queries.json_text import encode
 from pynori.queries.match.found import Found
 from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.indexed import IndexedQuery
@@ -38,6 +41,7 @@ from pynori.queries.request import QueryRequest
 from pynori.queries.results import tallies
 from pynori.queries.results.by_terms import Answers, Finished, finished_rows
 from pynori.queries.results.execution import Execution
+from pynori.queries.results.extensions import WantedExtensions
 from pynori.queries.service import WHOLE_QUERY, PlannedQuery, Stages, reads_cluster_state
 from pynori.queries.sharded.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.threads import leave_the_loop
@@ -50,6 +54,9 @@ from pynori.runtime.scheduling import jobs
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.partial_results import CALL, Host, Question, Source, plan_of
+
+if TYPE_CHECKING:
+    from pynori.queries.results.series_query import SeriesResult
 
 ERRORS_CALL: Final = "merge errors"
 KEPT_INDEX_SIZE_BYTES_MIN: Final = limits.MIB  # with which even the smallest merged index counts in the cache
@@ -80,27 +87,54 @@ class MergedIndex(OpenIndex):
         return tuple((source.version, source.last_etag, source.is_stale) for source in self._sources)
 
 
+class _MergedExecution(Execution):
+    """Reads included counters, time series and revisions from the shards that hold them."""
+
+    def __init__(self, shards: Shards, reads: BlockingReads, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._shards = shards
+        self._reads = reads
+
+    def _extension_members(self) -> dict[str, Any]:
+        wanted = self._includes.wanted_extensions()
+        return {} if wanted == WantedExtensions() else self._reads.wait_for(included_extensions(self._shards, [wanted]))
+
+
 class MergedQuery(PlannedQuery):
     """A query on a `MergedIndex`. It runs in a thread, which waits for what it loads from other shards."""
 
-    __slots__ = ("answers",)
+    __slots__ = ("answers", "shards")
 
     answers: Answers | None  # the facets or suggestions, unless they are made of the merged groups
+    shards: Shards
 
     def begin(self, stages: Stages = WHOLE_QUERY) -> Execution:
         leave_the_loop()
-        answers: dict[str, Callable[..., Any]] = {topic: partial(self._ask, topic) for topic in ANSWERS}
-        return super().begin(stages._replace(open_documents=Database.wide_snapshot, answers=answers))
-
-    def _ask(self, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
-        """Return the result of a script's question about the extensions of a document of any shard."""
         reads = self._database.blocking_reads()
-        if reads is None or reads.holds(id):
-            return ANSWERS[topic](snapshot, id, *values)
-        return reads.ask(topic, id, *values)
+        if reads is None:  # its conversion was cancelled
+            return super().begin(stages)
+        wide = stages._replace(
+            open_documents=Database.wide_snapshot,
+            execution=partial(_MergedExecution, self.shards, reads),
+            answers={topic: partial(_ask, reads, topic) for topic in ANSWERS},
+            series_elsewhere=partial(self._run_series, reads),
+        )
+        return super().begin(wide)
+
+    def _run_series(
+        self, reads: BlockingReads, owner_id: str, key: str | int, id: str, bound: Mapping[str, Any]
+    ) -> SeriesResult | None:
+        if not owner_id or reads.holds(owner_id):
+            return None
+        return reads.wait_for(call_for_series(self.shards, self.request, owner_id, key, id, encode(bound)))
 
     def _through_terms(self, indexed: IndexedQuery) -> tuple[Found, Finished]:
         return super()._through_terms(indexed) if self.answers is None else finished_rows(indexed, self.answers)
+
+
+def _ask(reads: BlockingReads, topic: str, snapshot: DocumentSnapshot, id: str, *values: Any) -> Any:
+    """Return the result of a script's question about the extensions of a document of any shard."""
+    return ANSWERS[topic](snapshot, id, *values) if reads.holds(id) else reads.ask(topic, id, *values)
 
 
 async def plan_merged_query(
@@ -113,7 +147,8 @@ async def plan_merged_query(
     query_plan = await plan_of(request, values)
     timings = timings_of(query_plan.query, clock)
     with span(timings, "Wait"):
-        index, answers = await Merge(server, opened, request, query_plan, values).run()
+        merge = Merge(server, opened, request, query_plan, values)
+        index, answers = await merge.run()
     planned = MergedQuery(
         opened.database,
         opened.indexes,
@@ -130,6 +165,7 @@ async def plan_merged_query(
         began_ms,
     )
     planned.answers = answers
+    planned.shards = merge.shards
     return planned
 
 
@@ -152,7 +188,7 @@ class Merge:
         self._question = Question(request, values.now)
         if opened.shard.instance is None:
             raise ShardMoved(f"database '{opened.name}' is not sharded any more")
-        self._shards = opened.shard.instance.shards
+        self.shards = opened.shard.instance.shards
         self._in_thread = partial(server.query_threads.run, job=Job(opened.database.id))
 
     async def run(self) -> tuple[MergedIndex, Answers | None]:
@@ -160,7 +196,7 @@ class Merge:
         subjects = await self._in_thread(self._read_subjects) if selects_by_terms(self._plan.query) else None
         question = self._question
         for _ in range(ROUNDS_MAX):
-            async with _ask_all(self._shards, question) as (sources, streams):
+            async with _ask_all(self.shards, question) as (sources, streams):
                 if (definition := self._common_definition(sources)) is None:
                     if question.wants_newest:
                         break
@@ -242,10 +278,10 @@ class Merge:
         """Have the first shard list the errors of a merge, whichever node has merged and whichever is asked later."""
         if not messages:
             return
-        shard = self._shards.map.all_shards()[0]
-        for node in filter(self._shards.network.is_reachable, shard.members):
+        shard = self.shards.map.all_shards()[0]
+        for node in filter(self.shards.network.is_reachable, shard.members):
             with suppress(PynoriError):  # a Member that is down must not fail the query
-                await self._shards.network.send(Instance.of(shard, node), ERRORS_CALL, (index_name, messages))
+                await self.shards.network.send(Instance.of(shard, node), ERRORS_CALL, (index_name, messages))
 
     def _index(
         self, definition: Definition, sources: list[Source], store: IndexStore, fields: frozenset[str] | None
