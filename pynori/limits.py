@@ -638,6 +638,7 @@ OPERATION_ID_FOLLOWED_MAX: Final = 2**30  # new ids follow a client's own up to 
 OPERATION_KEPT_MS: Final = 15 * 60_000  # how long a result can be read; clients ask for it now and then
 SHUTDOWN_GRACE_MS: Final = 10_000  # for running requests when the server stops
 SHUTDOWN_RESPONSE_MS: Final = 1_000  # the end of that time, in which writes are made to respond
+SHUTDOWN_REPLICATION_MS: Final = 5_000  # afterwards, for the other members to get the last writes
 PARENT_WATCH_MS: Final = 500  # between two looks at the process that started the server
 DISK_FREE_WARN_PERCENT: Final = 15
 DISK_FREE_REFUSE_PERCENT: Final = 5

@@ -206,6 +206,12 @@ class Replication:
         """By node tag, the etag up to which another instance of the group has everything on disk."""
         return {link.destination.name: link.accepted for link in self.outgoing if link.destination.is_internal}
 
+    def holders_behind(self, etag: int) -> list[str]:
+        """Return the tags of the Members and Rehabs that lack an etag, unless the link to them is paused."""
+        links = (link for link in self.outgoing if link.destination.is_internal and not link.is_paused)
+        behind = (link.destination.name for link in links if link.accepted < etag)
+        return [tag for tag in behind if tag in self._holders]
+
     def _needed(self, count: int | None) -> int:
         return (len(self._holders) + 1) // 2 if count is None else count
 

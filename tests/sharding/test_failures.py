@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.servers import stop_all
 from tests.sharding.databases import Refused, put
 from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until
@@ -72,3 +73,18 @@ def test_the_last_copy_of_a_shard_is_given_up_only_by_force(own_cluster):
     assert db.load(ids[2]) is None
     assert db.query("from Things")["TotalResults"] == 2
     own_cluster.nodes[2].start()
+
+
+def test_a_node_that_stops_first_sends_what_the_restarted_one_has_missed(own_cluster):
+    first, second, _ = own_cluster.nodes
+    db = own_cluster.create(2, factor=2)
+    stop_all([second])
+    wait_until(lambda: db.store({f"things/{number}": {} for number in range(20)}), ignore=(Refused,))
+    second.start()
+    wait_until(lambda: not db.server.ask("GET", "/cluster/topology")["Status"]["B"]["ErrorDetails"])
+    stop_all([first])
+
+    through_second = db.through(second)
+    wait_until(lambda: through_second.load("things/0") or True, ignore=(Refused,))
+    assert [id for id in (f"things/{number}" for number in range(20)) if through_second.load(id) is None] == []
+    first.start()
