@@ -3,9 +3,12 @@
 import asyncio
 from contextlib import AsyncExitStack
 
+import pytest
+
+from pynori.errors import WrongKey
 from tests.encrypted import KEY, MARKER, files_with
 from tests.secured import secured_server
-from tests.security.test_encrypted_server import INDEX, MASTER, NOTE, SECRETS, found_by_index, ok, operate
+from tests.security.test_encrypted_server import INDEX, MASTER, NOTE, OTHER, SECRETS, found_by_index, ok, operate
 
 
 def test_no_file_of_a_backup_or_of_its_restore_is_readable(certificates, tmp_path):
@@ -29,6 +32,8 @@ def test_no_file_of_a_backup_or_of_its_restore_is_readable(certificates, tmp_pat
             for number in range(9):
                 await ok(first, "PUT", f"/databases/Vault/docs?id=notes/{number}", NOTE)
             assert await found_by_index(first) == 9
+            with pytest.raises(WrongKey, match="is open with its key"):
+                await first.server.databases.keys.put("Vault", OTHER, overwrite=True)
 
             backup = {"BackupType": "Snapshot", "LocalSettings": {"FolderPath": str(files / "backups")}}
             await operate(first, "/databases/Vault/admin/backup", backup)

@@ -15,6 +15,7 @@ from pynori_core.storage import Env
 
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.records import Record, check_name
+from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import answer_with, ask_node
 from pynori.errors import AlreadyExists, InvalidArgument, PynoriError, Unavailable, WrongKey, with_our_errors
@@ -76,7 +77,7 @@ class DatabaseKeys:
                 return
             if ring.get(name) is not None and not overwrite:
                 raise AlreadyExists(f"database '{name}' has another key. Pass overwrite=true to replace it.")
-            if databases.look_up(name.lower())[0] is not None:
+            if any(plain_name(opened.name).lower() == name.lower() for opened in databases.open_databases()):
                 raise WrongKey(f"database '{name}' is open with its key. To change it, back up and restore.")
             await self.keep(name, key)
             if self._instances.is_wanted(name) and databases.look_up(name.lower())[1] and not databases.is_closing:
