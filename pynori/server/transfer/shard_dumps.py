@@ -51,6 +51,7 @@ class JoinedSections:
             collections = sorted({name for names in lists for name in names})
             return await open_exports(server, database, DUMP, sent_options, collections)
 
+        await server.databases.catch_up("")  # the compare-exchange values are this node's, unlike the documents
         return cls(await shards.retrying(open_streams), result)
 
     def sections(self) -> dict[str, Iterator[bytes]]:
