@@ -48,7 +48,7 @@ from pynori_core.writer import Dispatcher, DocumentWriter, first_patched_id
 from pynori import limits
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
-from pynori.documents.kinds import ExtensionCommand, Flag, Kind
+from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
 from pynori.documents.neighbours import BlockingReads, ForeignDocument, Neighbours, as_read
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
@@ -714,6 +714,12 @@ class Database:
         except EngineError as error:
             raise from_engine(error) from error
         return future
+
+    def finish_writes(self) -> asyncio.Future[list[CommandResult]]:
+        """Return a future that ends after all batches that the writer has now. A full disk does not refuse it."""
+        barrier = Batch()  # an empty one would not go to the writer
+        note_command("barrier", b"", b"").add(barrier)
+        return self.submit_here(barrier)
 
     def _is_held_back(self, batch: Batch) -> bool:
         return self.neighbours is not None and not self.neighbours.lets_pass(batch)

@@ -195,7 +195,7 @@ class Coordinator:
     async def _own_part(self, shard: Shard, own: Batch) -> PreparedPart:
         """Return this instance's commands for documents, when the writes that came before their lock have ended."""
         part = await gil.run(own.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of_documents, own))
-        await self._database.submit_here(Batch())
+        await self._database.finish_writes()
         return PreparedPart(shard, part, self._own.node, Progress.of(self._database))
 
     async def _decide(

@@ -22,10 +22,12 @@ from pynori.orchestrator.shards import Shards, together
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.cluster_transactions import Seen
+from pynori.server.parts.tenants.settings import Limit
 from pynori.server.server import Server
 
 DOCUMENT_COMMANDS = (Put, Delete)
 RESULTS_CALL = "transaction results"
+SIZE_CALL = "check size"
 
 
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
@@ -46,6 +48,8 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     await gil.run(is_long, partial(propose_all, commands, proposal))
     await found.database.validate(proposal.trial)
     documents = proposal.documents
+    if found.shard.instance is not None and found.limits.limits[Limit.SIZE]:
+        await check_shard_sizes(found.shard.instance.shards, documents)
     agreement = server.state.transactions.propose(
         request.database_name, proposal.values, documents, not request.flag("disableatomicdocumentwrites"),
         request.raft_request_id(),
@@ -60,6 +64,17 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     else:
         index, applied = await agreement, []
     return await gil.run(is_long, partial(answer, commands, index, applied))
+
+
+async def check_shard_sizes(shards: Shards, documents: list[dict[str, Any]]) -> None:
+    """Raise DiskFull if a transaction would put a document into a shard that has reached its size limit."""
+    ids = [document["id"] for document in documents if document["document"] is not None]
+
+    async def ask_all() -> None:
+        holders = {shard.number: shard for shard in map(shards.map.shard_of, ids)}
+        await shards.call_each(holders.values(), SIZE_CALL)
+
+    await shards.retrying(ask_all)
 
 
 async def results_on_shards(shards: Shards, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
@@ -87,7 +102,7 @@ async def results_on_shards(shards: Shards, index: int, documents: list[dict[str
 
 
 def register_calls(server: Server) -> None:
-    """Let the node that has proposed a transaction ask a shard for its results."""
+    """Let the node that proposes a transaction ask a shard for its room, and then for its results."""
 
     async def results_of(opened: OpenDatabase, index: int, asked: list[tuple[str, bool]]) -> list[Any]:
         results = await opened.transactions.results_at(index)
@@ -96,6 +111,7 @@ def register_calls(server: Server) -> None:
         return [astuple(result) if isinstance(result, Seen) else result.record_bytes for result in results]
 
     server.sharding.calls.register(RESULTS_CALL, results_of)
+    server.sharding.calls.register(SIZE_CALL, lambda opened: opened.database.check_size())
 
 
 def survey(commands: Sequence[AnyCommand]) -> tuple[bool, dict[int, str], set[bytes]]:

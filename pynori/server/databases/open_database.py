@@ -170,7 +170,7 @@ class OpenDatabase:
             return
         if self.is_retired and self._last_write is None and self.shard.is_settled:
             with contextlib.suppress(PynoriError):  # a database that has failed writes nothing
-                self._last_write = self.database.submit_accepted(self.database.batch())
+                self._last_write = self.database.finish_writes()
                 self.database.refuse_writes(f"database '{self.name}' is being removed from node {self._state.node_tag}")
         elif not self.is_retired and self._last_write is not None:
             self._last_write = None

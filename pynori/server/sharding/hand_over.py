@@ -18,7 +18,6 @@ from pynori.server.parts.tenants.size import pages_bytes
 from pynori.server.sharding.renewals import fetch_lost_expiries
 
 HEADS_PER_STEP = 2_000
-BARRIER = "shard/barrier"  # a position that is written to wait for the writes before it
 
 
 async def report(opened: OpenDatabase) -> Report:
@@ -28,9 +27,7 @@ async def report(opened: OpenDatabase) -> Report:
     fence, has_left = instance.fence, instance.has_left
     if fence is not None or (has_left and not opened.is_sealed):
         await opened.transactions.catch_up()
-        barrier = database.batch()
-        barrier.set_position(BARRIER, fence or 0)
-        await database.submit_here(barrier)
+        await database.finish_writes()
     links = [link for link in opened.replication.outgoing if link.destination.successor]
     vector = database.change_vector  # before the etag, so that it counts nothing beyond that
     return Report(
@@ -63,8 +60,8 @@ async def index_output(opened: OpenDatabase) -> list[str]:
     return sorted(collections)
 
 
-async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:
-    """Count a change vector as received in a target, and wait for its indexes. Raises TimeoutExpired."""
+async def adopt_vector(opened: OpenDatabase, vector: str) -> None:
+    """Count a change vector as received in an instance of a target."""
     database, instance = opened.database, opened.shard.instance
     if instance is None or instance.shard.state is not State.FILLING:
         raise OperationFailed(f"'{opened.name}' is not being filled")
@@ -73,8 +70,15 @@ async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:
         batch = database.batch()
         with_our_errors(add_frame)(batch, EMPTY_FRAME, vector)
         await database.apply_batch(batch)
+
+
+async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:
+    """Adopt a change vector in the first instance of a target, and wait for its indexes. Raises TimeoutExpired."""
+    await adopt_vector(opened, vector)
     await opened.indexes.reconcile()
-    await opened.indexes.wait_for_save(database.last_etag, None, (), wait_s)
+    await opened.indexes.wait_for_save(opened.database.last_etag, None, (), wait_s)
+    instance = opened.shard.instance
+    assert instance is not None
     if vector and any(source.number == ORIGINAL for source in instance.shards.map.sources):
         _refuse_loads_across_buckets(opened)
 

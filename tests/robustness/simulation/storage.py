@@ -254,7 +254,7 @@ class Writer:
 
     def __init__(self, store: DocumentStore) -> None:
         self.real = DocumentWriter(store)
-        self.waiting: list[tuple[Batch, asyncio.Future[Any], str]] = []
+        self.waiting: list[tuple[Batch, asyncio.Future[Any], str, str | None]] = []
         self._dispatcher: Dispatcher | None = None
         loop = asyncio.get_running_loop()
         assert isinstance(loop, NodeLoop)
@@ -289,7 +289,7 @@ class Writer:
     def _take(self, batch: Batch, future: asyncio.Future[Any], dispatcher: Dispatcher, answer: str) -> None:
         self.real.counters()  # raises when it is closed
         self._dispatcher = dispatcher
-        self.waiting.append((batch, future, answer))
+        self.waiting.append((batch, future, answer, self.real.growth_refused))
         if not self._is_due:
             self._is_due = True
             loop, storage = self._threads.loop, self._threads.storage
@@ -320,7 +320,9 @@ class Writer:
         """Write everything that waits, each as a commit of its own; returns what tells those who wait."""
         waiting, self.waiting = self.waiting, []
         told = []
-        for batch, future, answer in waiting:
+        growth_refused = self.real.growth_refused
+        for batch, future, answer, growth_refused_then in waiting:
+            self.real.growth_refused = growth_refused_then  # the real writer decides when it is given the batch
             try:
                 result = self._threads.storage.act(lambda batch=batch, answer=answer: self._execute(batch, answer))
             except EngineError as error:
@@ -328,6 +330,7 @@ class Writer:
                 told.append(_failed(future, self._dispatcher.make_exception(error)))
             else:
                 told.append(_succeeded(future, result))
+        self.real.growth_refused = growth_refused
         return told
 
     def _execute(self, batch: Batch, answer: str) -> Any:
