@@ -168,6 +168,13 @@ async def _catch_up(shards: Shards, target: Shard, vector: str, wait_s: float) -
         raise NotReady(f"{target.title} is not ready: {error.message}") from error
 
 
+async def _pass_vector(shards: Shards, target: Shard, vector: str) -> None:
+    """Have all instances of a target count a vector. A task that starts on one that lacks it would repeat its work."""
+    others = (Instance.of(target, node) for node in target.members[1:])
+    adoptions = (shards.network.send(instance, "adopt vector", (vector,)) for instance in others)
+    await together([_catch_up(shards, target, vector, FENCE_S), *adoptions])
+
+
 class Resharding:
     """One resharding of one database, as the leader drives it."""
 
@@ -263,7 +270,7 @@ class Resharding:
             by_source = {source.number: own for source, own in zip(shard_map.sources, reports, strict=True)}
             vectors = [inherited_vector(shard_map, target, by_source) for target in shard_map.targets]
             pairs = zip(shard_map.targets, vectors, strict=True)
-            await together(_catch_up(self._shards, target, vector, FENCE_S) for target, vector in pairs)
+            await together(_pass_vector(self._shards, target, vector) for target, vector in pairs)
             members = {group.name: list(group.members) for group in (*shard_map.sources, *shard_map.targets)}
             ids = {source.name: [own.instance_id for own in by_source[source.number]] for source in shard_map.sources}
             return {"members": members, "instance_ids": ids}

@@ -1,6 +1,7 @@
 """Subscriptions of a sharded database, with RavenDB's client and with a worker that tests can stop at any message."""
 
 import json
+import select
 import socket
 from collections import Counter
 from contextlib import closing
@@ -36,21 +37,30 @@ class Worker:
     def _send(self, message):
         self._socket.sendall(json.dumps(message).encode())
 
+    def _receive(self):
+        received = self._socket.recv(1 << 20)
+        assert received, "the connection has ended without a reason"
+        self._text += received.decode()
+
     def _next(self):
         while True:
             self._text = self._text.lstrip()
             try:
                 message, end = json.JSONDecoder().raw_decode(self._text)
             except ValueError:
-                received = self._socket.recv(1 << 20)
-                assert received, "the connection has ended without a reason"
-                self._text += received.decode()
+                self._receive()
                 continue
             self._text = self._text[end:]
             if message.get("Type") in ("Error", "ConnectionStatus") and message["Status"] != "Accepted":
                 self.close()
                 raise Ended(json.dumps(message))
             return message
+
+    def is_silent(self) -> bool:
+        """Return whether nothing but heartbeats has arrived so far."""
+        while select.select([self._socket], [], [], 0)[0]:
+            self._receive()
+        return not self._text.strip()
 
     def accepted(self):
         assert self._next()["Status"] == "Accepted"
@@ -196,6 +206,27 @@ def test_administration_ends_a_worker_on_another_node(cluster, db, method, path,
     with pytest.raises(Ended, match=reason):
         worker.batch()
     assert len(db.ask("GET", "/subscriptions")["Results"]) == (method != "DELETE")
+
+
+@pytest.mark.parametrize("strategy", ["Concurrent", "WaitForFree"])
+def test_a_document_stays_with_one_worker_during_a_split(cluster, db, strategy):
+    subscribe(db)
+    id = db.id_in(0)
+    db.store({id: {"Version": 1}})
+    with closing(Worker(db, Strategy=strategy).accepted()) as slow:
+        assert ids_in(slow.batch()) == [id]
+        db.reshard("divide", shards=2)
+        db.store({id: {"Version": 2}})
+        with closing(Worker(db.through(cluster.nodes[1]), Strategy=strategy).accepted()) as other:
+
+            def has_waiting_batch():
+                workers = db.ask("GET", "/subscriptions", name="all")["Results"][0]["Connections"]
+                return any(worker["DocumentsInFlight"] for worker in workers)
+
+            wait_until(has_waiting_batch)
+            assert other.is_silent()
+            slow.close()
+            assert [message["Data"]["Version"] for message in other.batch() if message["Type"] == "Data"] == [2]
 
 
 def test_a_subscription_goes_on_after_a_conversion_a_split_and_a_merge(plain):

@@ -32,7 +32,8 @@ async def find_subscriptions(server: Server, database: str) -> Served:
     if databases.look_up(name.lower())[0] is None:
         await databases.catch_up(name)
     if (shard_map := server.state.sharded.get(name)) is not None:
-        return ShardedSubscriptions(server.sharding.shards(shard_map.name), server.state, server.clock)
+        shards = server.sharding.shards(shard_map.name)
+        return ShardedSubscriptions(shards, server.state, server.sharding.deliveries, server.clock)
     if databases.look_up(name.lower())[0] is None:
         await databases.loading.load(name)
     return databases.find(name).subscriptions

@@ -28,7 +28,15 @@ from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard import ShardHost
-from pynori.server.sharding import balancer, hand_over, kept_folders, metrics, orphans, renewals
+from pynori.server.sharding import (
+    balancer,
+    hand_over,
+    kept_folders,
+    metrics,
+    orphans,
+    renewals,
+    subscription_deliveries,
+)
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
 from pynori.server.sharding.network import ShardNetwork
@@ -46,11 +54,14 @@ class ShardingService(Service):
         self.calls = ShardCalls(databases)
         self.calls.register("report", hand_over.report, Needs.OPEN)
         self.calls.register("index output", hand_over.index_output, Needs.OPEN)
+        self.calls.register("adopt vector", hand_over.adopt_vector, Needs.OPEN)
         self.calls.register("take over", hand_over.take_over, Needs.OPEN)
         self.calls.register(renewals.CALL, renewals.serve, Needs.OPEN)
         self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
         self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer)
+        self.deliveries = subscription_deliveries.Deliveries(state, self.network)
+        self.calls.register_for_node(subscription_deliveries.CALL, self.deliveries.serve)
         self.changes = ShardChanges(databases, state, clock, rand)
         self._balancer = balancer.Balancer(state, databases, self.changes, self.shards, clock)
         self._databases = databases

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from datetime import datetime
 from functools import partial
 from typing import Any
@@ -32,6 +32,7 @@ from pynori.runtime.clock import Clock
 from pynori.runtime.net.calls import close_items
 from pynori.server.sharding import subscription_sessions as sessions
 from pynori.server.sharding.commands import Commands
+from pynori.server.sharding.subscription_deliveries import Deliveries
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.subscriptions.batches import Batch
 from pynori.subscriptions.definitions import missing_subscription
@@ -44,11 +45,12 @@ _MOVED = (ShardMoved, DatabaseDoesNotExist, DatabaseNotRelevant, DatabaseClosed)
 class ShardedSubscriptions:
     """The subscriptions of a sharded database, as the connection of a worker uses them."""
 
-    def __init__(self, shards: Shards, state: ClusterState, clock: Clock) -> None:
+    def __init__(self, shards: Shards, state: ClusterState, deliveries: Deliveries, clock: Clock) -> None:
         self.node_tag = state.node_tag
         self.database_name = shards.database
         self._shards = shards
         self._state = state
+        self._deliveries = deliveries
         self._clock = clock
 
     def now(self) -> datetime:
@@ -60,7 +62,7 @@ class ShardedSubscriptions:
             await driver.read_barrier()
 
     def join(self, name: str) -> JoinedFeed:
-        return JoinedFeed(self._shards, self._state, name)
+        return JoinedFeed(self._shards, self._state, self._deliveries, name)
 
     def leave(self, feed: JoinedFeed, worker: Worker) -> None:
         feed.close()
@@ -69,8 +71,9 @@ class ShardedSubscriptions:
 class _Link:
     """The session with one shard."""
 
-    def __init__(self, shard: Shard) -> None:
+    def __init__(self, shard: Shard, node: str) -> None:
         self.shard = shard
+        self.instance = Instance.of(shard, node)
         self.commands = Commands()
         self.task: asyncio.Task[None] | None = None
         self.is_accepted = False
@@ -89,17 +92,21 @@ class JoinedFeed:
 
     _worker: Worker
 
-    def __init__(self, shards: Shards, state: ClusterState, name: str) -> None:
+    def __init__(self, shards: Shards, state: ClusterState, deliveries: Deliveries, name: str) -> None:
         self._shards = shards
         self._state = state
+        self._deliveries = deliveries
         self._name = name
         self._links: dict[str, _Link] = {}  # by the id of the group
         self._ready: deque[_Link] = deque()  # those whose batch waits, the oldest first
         self._delivered: _Link | None = None  # the one whose batch the worker has
+        self._delivery = ExitStack()  # notes that batch in `_deliveries`
+        self._has_new_links = False  # other workers may still have batches of their predecessors
         self._batch_count = 0  # that the worker has acknowledged
         self._changed = asyncio.Event()
 
     def close(self) -> None:
+        self._delivery.close()
         for link in self._links.values():
             link.close()
 
@@ -111,15 +118,26 @@ class JoinedFeed:
         """Wait for the next batch of any shard. Return None if none has one, and the worker does not wait."""
         while True:
             await self._follow_map(is_first=False)
+            if self._has_new_links:
+                self._has_new_links = False
+                await self._deliveries.wait_for_outdated(self._shards.database, self._name)
+                continue
             self._changed.clear()
+            if self._ready and self._deliveries.is_outdated(self._name, self._ready[0].instance):
+                self._drop(self._ready[0])
+                continue
             if self._ready:
-                self._delivered = self._ready.popleft()
-                return self._delivered.batch
+                return self._deliver(self._ready.popleft())
             if all(link.empty_at == self._batch_count for link in self._links.values()):
                 return None
             self._ask_empty_shards()
             if not any(link.failure for link in self._links.values()):
                 await self._changed.wait()
+
+    def _deliver(self, link: _Link) -> Batch | None:
+        self._delivered = link
+        self._delivery.enter_context(self._deliveries.running(self._shards.database, self._name, link.instance))
+        return link.batch
 
     def _ask_empty_shards(self) -> None:
         """The worker may have written documents since a shard had none left."""
@@ -132,6 +150,7 @@ class JoinedFeed:
         """Return when the shard of the last batch has stored its position."""
         link = self._delivered
         assert link is not None
+        self._delivery.close()
         self._batch_count += 1
         self._command(link, sessions.ACKNOWLEDGE)
         batch = link.batch
@@ -196,9 +215,10 @@ class JoinedFeed:
         node = store.responsible(entry)
         if not node:
             raise Unavailable(f"no node can serve {shard.title} now")
-        link = self._links[shard.group_id] = _Link(shard)
+        link = self._links[shard.group_id] = _Link(shard, node)
+        self._has_new_links = True
         link.looked_at = self._batch_count
-        link.task = asyncio.create_task(self._listen(link, node, is_first), name=f"subscription of {shard.name}")
+        link.task = asyncio.create_task(self._listen(link, is_first), name=f"subscription of {shard.name}")
         try:
             await self._wait_until(link, lambda: link.is_accepted)
         except _MOVED as error:
@@ -206,7 +226,7 @@ class JoinedFeed:
 
     # ---- the events of a session
 
-    async def _listen(self, link: _Link, node: str, is_first: bool) -> None:
+    async def _listen(self, link: _Link, is_first: bool) -> None:
         worker = self._worker
         options = sessions.WorkerOptions(
             worker.id,
@@ -216,10 +236,9 @@ class JoinedFeed:
             worker.address,
             worker.connected_at,
         )
-        instance = Instance.of(link.shard, node)
         arguments = (self._name, options, is_first)
         try:
-            _, events = await self._shards.network.send(instance, sessions.SUBSCRIBE, arguments, link.commands)
+            _, events = await self._shards.network.send(link.instance, sessions.SUBSCRIBE, arguments, link.commands)
             try:
                 pieces: list[bytes] = []
                 async for kind, value in events:

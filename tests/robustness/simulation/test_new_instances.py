@@ -7,6 +7,7 @@ import pytest
 from pynori import limits
 from pynori.errors import OperationFailed
 from pynori.orchestrator.departures import Departures
+from pynori.orchestrator.resharding import Resharding
 from pynori.runtime import log
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
 
@@ -58,6 +59,27 @@ def test_a_slow_copy_reports_the_deletions_of_the_ids_that_come_last(cluster):
     advance_until(cluster, lambda: cluster.nodes[0].find(NAME) is None)
 
     assert len(deleted_since(db, position)) == 8
+
+
+def test_all_instances_of_a_new_shard_count_the_old_versions_at_the_switch(cluster):
+    """An ETL task or a subscription that starts on one that does not would send all documents again."""
+    db = SimulatedDb(cluster, 0)
+    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Topology": {"Members": ["A"]}}, name=NAME)
+    db.store({f"things/{number}": {} for number in range(12)})
+    old_vector = cluster.nodes[0].find(NAME).database.change_vector
+    vectors = []
+    plain_command = Resharding._command
+
+    def command(resharding, name, **fields):
+        if name == "switch":
+            instances = (node.find(f"{NAME}${number}") for node in cluster.nodes for number in range(2))
+            vectors.extend(opened.database.change_vector for opened in instances if opened is not None)
+        return plain_command(resharding, name, **fields)
+
+    with mock.patch.object(Resharding, "_command", command):
+        db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2, replicationFactor=3)
+        advance_until(cluster, lambda: vectors)
+    assert [old_vector in vector for vector in vectors] == [True] * 6
 
 
 def test_a_failure_that_puts_the_switch_off_is_logged_once(cluster):

@@ -1,0 +1,72 @@
+"""Keeps a document with one subscription worker at a time, also when its shard is replaced or moves.
+
+Each instance knows only the batches that it has handed out, and an old one may be gone before its last batch is
+acknowledged. So the node of a worker notes that worker's batch, and a worker that has joined new instances asks all
+nodes before it takes its next one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import Final
+
+from pynori.cluster.model import topology
+from pynori.cluster.state import ClusterState
+from pynori.errors import PynoriError
+from pynori.orchestrator.shards import Instance, Network, together
+from pynori.runtime.net.calls import Items
+from pynori.server.tasks.subscriptions import ClusterSubscriptions
+
+CALL: Final = "finish outdated batches"
+
+
+class Deliveries:
+    """The batches that the workers on one node are processing. Belongs to its event loop."""
+
+    def __init__(self, state: ClusterState, network: Network) -> None:
+        self._state = state
+        self._network = network
+        # By the lower-case names of a database and a subscription: for each batch, what its end sets and its origin.
+        self._running: dict[tuple[str, str], dict[asyncio.Event, Instance]] = {}
+
+    @contextmanager
+    def running(self, database: str, name: str, origin: Instance) -> Iterator[None]:
+        """Note that a worker has a batch of an instance."""
+        key = (database.lower(), name.lower())
+        ended = asyncio.Event()
+        batches = self._running.setdefault(key, {})
+        batches[ended] = origin
+        try:
+            yield
+        finally:
+            ended.set()
+            del batches[ended]
+            if not batches:
+                del self._running[key]
+
+    def is_outdated(self, name: str, instance: Instance) -> bool:
+        """Return whether an instance no longer serves a subscription."""
+        records = self._state.records
+        if not records.has(instance.name) or records.group_id(instance.name) != instance.group_id:
+            return True
+        store = ClusterSubscriptions(self._state, instance.name)
+        entry = store.get(name)
+        return entry is None or store.responsible(entry) != instance.node
+
+    async def wait_for_outdated(self, database: str, name: str) -> None:
+        """Return when no worker on a node that responds has a batch of an outdated instance."""
+
+        async def ask(node: str) -> None:
+            with suppress(PynoriError):  # its workers have lost their connections, or cannot acknowledge
+                await self._network.send(Instance(node, database, ""), CALL, (name, self._state.raft_index))
+
+        await together(ask(node) for node in topology.nodes(self._state.topology) if self._network.is_reachable(node))
+
+    async def serve(self, database: str, group_id: str, input: Items | None, name: str, raft_index: int) -> None:
+        """Do this node's part of `wait_for_outdated`. From that raft index on, it hands out no further such batch."""
+        await self._state.wait_for_index(raft_index)
+        batches = self._running.get((database.lower(), name.lower()), {})
+        for ended in [ended for ended, origin in batches.items() if self.is_outdated(name, origin)]:
+            await ended.wait()
