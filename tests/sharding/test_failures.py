@@ -38,7 +38,8 @@ def test_a_shard_that_is_down_is_named_and_the_others_serve(own_cluster):
 def test_batches_stay_whole_when_nodes_are_killed_during_a_split(own_cluster):
     db = own_cluster.create(3)
     with Transfers([db.through(node) for node in own_cluster.nodes]) as transfers:
-        db.store({f"ballast/{number}": {"Text": "x" * 5_000} for number in range(1_200)})
+        for batch in range(20):  # the rate limit holds only between transactions
+            db.store({f"ballast/{batch}-{number}": {"Text": "x" * 5_000} for number in range(60)})
         db.server.ask("POST", "/admin/resharding/split", name=db.name, shard=1, bytesPerSecond=1_000)
         for node in own_cluster.nodes:
             node.kill()
@@ -81,7 +82,7 @@ def test_a_node_that_stops_first_sends_what_the_restarted_one_has_missed(own_clu
     stop_all([second])
     wait_until(lambda: db.store({f"things/{number}": {} for number in range(20)}), ignore=(Refused,))
     second.start()
-    wait_until(lambda: not db.server.ask("GET", "/cluster/topology")["Status"]["B"]["ErrorDetails"])
+    wait_until(lambda: db.server.ask("GET", "/cluster/topology")["Status"]["B"]["Connected"])
     stop_all([first])
 
     through_second = db.through(second)
