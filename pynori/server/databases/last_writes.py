@@ -7,30 +7,30 @@ otherwise serve without those writes for as long as this one is down.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from pynori import limits
+from pynori.cluster.state import ClusterState
 from pynori.runtime import log
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.server import Server
 
 LOOK_S = 0.02
 
 
-async def send_last_writes(server: Server, grace_s: float) -> None:
+async def send_last_writes(databases: Iterable[OpenDatabase], state: ClusterState, grace_s: float) -> None:
     """Wait, for a while, until the instances on the nodes that respond have all that is stored here now."""
-    last_etags = {opened: opened.database.last_etag for opened in server.databases.open_databases()}
+    last_etags = {opened: opened.database.last_etag for opened in databases}
     loop = asyncio.get_running_loop()
     deadline = loop.time() + min(grace_s, limits.SHUTDOWN_REPLICATION_MS / 1_000)
-    while (behind := _behind(server, last_etags)) and loop.time() < deadline:
+    while (behind := _behind(state, last_etags)) and loop.time() < deadline:
         await asyncio.sleep(LOOK_S)
     for name, node in behind:
         log.warn("replication", f"node {node} gets the last writes of this node only after its next start", db=name)
 
 
-def _behind(server: Server, last_etags: Mapping[OpenDatabase, int]) -> list[tuple[str, str]]:
+def _behind(state: ClusterState, last_etags: Mapping[OpenDatabase, int]) -> list[tuple[str, str]]:
     """Return the database and the node of each instance that can still get a write from here."""
-    away = server.state.away()
+    away = state.away()
     return [
         (opened.name, node)
         for opened, etag in last_etags.items()
