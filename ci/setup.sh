@@ -42,21 +42,23 @@ is_built() {
         [ -z "$(find "$root/ext" \( -name '*.pyx' -o -name '*.pxd' -o -name '*.h' \) -newer "$venv/pynori.built" -print -quit)" ]
 }
 
-# Installs the requirements of the build and of these extras. `pip install '.[extra]'` would compile the engine again.
-# shellcheck disable=SC2120
+# Installs some groups of requirements: `build`, `runtime` and extras. `pip install '.[extra]'` would compile the engine again.
 install_requirements() {
     "$venv/bin/python" - "$root/pyproject.toml" "$@" >"$venv/requirements.txt" <<'EOF'
 import sys, tomllib
 with open(sys.argv[1], "rb") as file:
     settings = tomllib.load(file)
-extras = settings["project"]["optional-dependencies"]
-print(*settings["build-system"]["requires"], *(each for name in sys.argv[2:] for each in extras[name]), sep="\n")
+project = settings["project"]
+groups = {"build": settings["build-system"]["requires"], "runtime": project["dependencies"], **project["optional-dependencies"]}
+print(*(each for name in sys.argv[2:] for each in groups[name]), sep="\n")
 EOF
     # Few modules of these packages are ever imported.
     "$venv/bin/python" -m pip install --quiet --no-compile --requirement "$venv/requirements.txt"
 }
 
 # Makes $venv/bin/pynori run this checkout. Returns at once when nothing has changed.
+# The arguments name extras that a first build installs while it compiles.
+# shellcheck disable=SC2120
 set_up() {
     is_installed && is_built && return
     local missing
@@ -74,10 +76,14 @@ set_up() {
         else
             echo "Building Pynori in $venv. This takes two to three minutes on two cores."
             "$python" -m venv "$venv"
-            install_requirements
-            "$venv/bin/python" -m pip install --quiet --no-build-isolation --editable "$root"
+            install_requirements build
+            install_requirements build runtime "$@" &
+            requirements=$!
+            trap wait EXIT
+            "$venv/bin/python" -m pip install --quiet --no-build-isolation --no-deps --editable "$root"
+            wait "$requirements"
             "$venv/bin/python" -c 'import ctypes; ctypes.CDLL("libnghttp2.so.14")' 2>/dev/null ||
-                install_requirements kv || echo "Without libnghttp2, the server cannot use --rpc-addr."
+                install_requirements build runtime kv || echo "Without libnghttp2, the server cannot use --rpc-addr."
             installation_key >"$venv/pynori.installed"
         fi
         "$venv/bin/python" -m compileall -q -j 0 "$root/pynori" # as pip does for an installed package

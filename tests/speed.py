@@ -21,12 +21,12 @@ FAST_SECONDS = 150  # of all tests that stay, summed over the processes of a par
 FIXTURE_SECONDS_MAX = 2
 # These run first, so that no process of a parallel run is left with a long file at the end.
 LONGEST = (
-    "tests/system/official/",
-    "tests/system/recovery/test_disasters.py",
-    "tests/robustness/simulation/",
     "tests/studio/",
     "tests/sharding/",
+    "tests/system/",
+    "tests/robustness/",
 )
+YOUNG_OBJECTS_MAX = 20_000  # before a garbage collection; Python's 700 cost a twentieth of the tests' time
 
 
 def function_of(test: str) -> str:
@@ -118,6 +118,7 @@ def pytest_collection() -> Generator[None, object, object]:
     finally:
         gc.collect()
         gc.freeze()
+        gc.set_threshold(YOUNG_OBJECTS_MAX)
         gc.enable()
 
 

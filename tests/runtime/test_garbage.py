@@ -13,6 +13,15 @@ from pynori.runtime.scheduling.garbage import FullCollections
 pytestmark = pytest.mark.skipif(not gc.get_threshold()[2], reason="this Python collects in increments")
 
 
+@pytest.fixture(autouse=True)
+def threshold_of_python():
+    """The suite runs with a higher one."""
+    before = gc.get_threshold()
+    gc.set_threshold(700)
+    yield
+    gc.set_threshold(*before)
+
+
 class Knot:
     def __init__(self) -> None:
         self.itself = self
