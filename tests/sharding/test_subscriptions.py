@@ -229,6 +229,19 @@ def test_a_document_stays_with_one_worker_during_a_split(cluster, db, strategy):
             assert [message["Data"]["Version"] for message in other.batch() if message["Type"] == "Data"] == [2]
 
 
+@pytest.mark.parametrize("options", [{"Strategy": "TakeOver"}, {"WorkerId": "first"}])
+def test_a_worker_that_hangs_in_a_replaced_shard_is_taken_over(cluster, db, options):
+    subscribe(db)
+    stored = things(db, [1])
+    with closing(Worker(db, WorkerId="first").accepted()) as hanging:
+        assert ids_in(hanging.batch()) == stored
+        db.reshard("divide", shards=2)
+        with closing(Worker(db.through(cluster.nodes[1]), **options).accepted()) as successor:
+            assert successor.take(1) == stored
+        with pytest.raises(Ended, match="taken the subscription over"):
+            hanging.batch()
+
+
 def test_a_subscription_goes_on_after_a_conversion_a_split_and_a_merge(plain):
     db = plain
     subscribe(db, IncludeDeletions=True)

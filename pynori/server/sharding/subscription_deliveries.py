@@ -10,16 +10,23 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from typing import Final
+from typing import Final, NamedTuple
 
 from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
-from pynori.errors import PynoriError
+from pynori.errors import PynoriError, SubscriptionInUse
 from pynori.orchestrator.shards import Instance, Network, together
 from pynori.runtime.net.calls import Items
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
+from pynori.subscriptions.feed import Strategy, Worker
 
 CALL: Final = "finish outdated batches"
+
+
+class _Delivery(NamedTuple):
+    worker: Worker
+    origin: Instance
+    ended: asyncio.Event
 
 
 class Deliveries:
@@ -28,22 +35,21 @@ class Deliveries:
     def __init__(self, state: ClusterState, network: Network) -> None:
         self._state = state
         self._network = network
-        # By the lower-case names of a database and a subscription: for each batch, what its end sets and its origin.
-        self._running: dict[tuple[str, str], dict[asyncio.Event, Instance]] = {}
+        self._running: dict[tuple[str, str], list[_Delivery]] = {}  # by database and subscription, in lower case
 
     @contextmanager
-    def running(self, database: str, name: str, origin: Instance) -> Iterator[None]:
+    def running(self, database: str, name: str, worker: Worker, origin: Instance) -> Iterator[None]:
         """Note that a worker has a batch of an instance."""
         key = (database.lower(), name.lower())
-        ended = asyncio.Event()
-        batches = self._running.setdefault(key, {})
-        batches[ended] = origin
+        delivery = _Delivery(worker, origin, asyncio.Event())
+        deliveries = self._running.setdefault(key, [])
+        deliveries.append(delivery)
         try:
             yield
         finally:
-            ended.set()
-            del batches[ended]
-            if not batches:
+            delivery.ended.set()
+            deliveries.remove(delivery)
+            if not deliveries:
                 del self._running[key]
 
     def is_outdated(self, name: str, instance: Instance) -> bool:
@@ -55,18 +61,38 @@ class Deliveries:
         entry = store.get(name)
         return entry is None or store.responsible(entry) != instance.node
 
-    async def wait_for_outdated(self, database: str, name: str) -> None:
-        """Return when no worker on a node that responds has a batch of an outdated instance."""
+    async def wait_for_outdated(self, database: str, name: str, newcomer: Worker | None) -> None:
+        """Return when no worker on a node that responds has a batch of an outdated instance.
+
+        newcomer: a worker that has just connected. It ends the same others as it does in an instance's `Feed`.
+        """
+        takes_over = newcomer is not None and newcomer.strategy is Strategy.TAKE_OVER
+        arguments = (name, self._state.raft_index, None if newcomer is None else newcomer.id, takes_over)
 
         async def ask(node: str) -> None:
             with suppress(PynoriError):  # its workers have lost their connections, or cannot acknowledge
-                await self._network.send(Instance(node, database, ""), CALL, (name, self._state.raft_index))
+                await self._network.send(Instance(node, database, ""), CALL, arguments)
 
         await together(ask(node) for node in topology.nodes(self._state.topology) if self._network.is_reachable(node))
 
-    async def serve(self, database: str, group_id: str, input: Items | None, name: str, raft_index: int) -> None:
+    async def serve(
+        self,
+        database: str,
+        group_id: str,
+        input: Items | None,
+        name: str,
+        raft_index: int,
+        newcomer_id: str | None,
+        takes_over: bool,
+    ) -> None:
         """Do this node's part of `wait_for_outdated`. From that raft index on, it hands out no further such batch."""
         await self._state.wait_for_index(raft_index)
-        batches = self._running.get((database.lower(), name.lower()), {})
-        for ended in [ended for ended, origin in batches.items() if self.is_outdated(name, origin)]:
-            await ended.wait()
+        deliveries = self._running.get((database.lower(), name.lower()), ())
+        outdated = [delivery for delivery in deliveries if self.is_outdated(name, delivery.origin)]
+        for worker, _, _ in outdated:
+            if takes_over or worker.id == newcomer_id:
+                worker.end(SubscriptionInUse("another worker has taken the subscription over"))
+            else:
+                worker.probe()
+        for delivery in outdated:
+            await delivery.ended.wait()

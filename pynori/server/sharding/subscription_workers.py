@@ -102,6 +102,7 @@ class JoinedFeed:
         self._delivered: _Link | None = None  # the one whose batch the worker has
         self._delivery = ExitStack()  # notes that batch in `_deliveries`
         self._has_new_links = False  # other workers may still have batches of their predecessors
+        self._is_newcomer = False  # the worker has yet to deal with those for the first time
         self._batch_count = 0  # that the worker has acknowledged
         self._changed = asyncio.Event()
 
@@ -113,14 +114,14 @@ class JoinedFeed:
     async def admit(self, worker: Worker) -> None:
         self._worker = worker
         await self._follow_map(is_first=True)
+        self._is_newcomer = True
 
     async def next_batch(self, worker: Worker) -> Batch | None:
         """Wait for the next batch of any shard. Return None if none has one, and the worker does not wait."""
         while True:
             await self._follow_map(is_first=False)
             if self._has_new_links:
-                self._has_new_links = False
-                await self._deliveries.wait_for_outdated(self._shards.database, self._name)
+                await self._wait_for_outdated()
                 continue
             self._changed.clear()
             if self._ready and self._deliveries.is_outdated(self._name, self._ready[0].instance):
@@ -134,9 +135,16 @@ class JoinedFeed:
             if not any(link.failure for link in self._links.values()):
                 await self._changed.wait()
 
+    async def _wait_for_outdated(self) -> None:
+        newcomer = self._worker if self._is_newcomer else None
+        self._has_new_links = False
+        self._is_newcomer = False
+        await self._deliveries.wait_for_outdated(self._shards.database, self._name, newcomer)
+
     def _deliver(self, link: _Link) -> Batch | None:
         self._delivered = link
-        self._delivery.enter_context(self._deliveries.running(self._shards.database, self._name, link.instance))
+        running = self._deliveries.running(self._shards.database, self._name, self._worker, link.instance)
+        self._delivery.enter_context(running)
         return link.batch
 
     def _ask_empty_shards(self) -> None:
