@@ -718,7 +718,7 @@ class Database:
     def finish_writes(self) -> asyncio.Future[list[CommandResult]]:
         """Return a future that ends after all batches that the writer has now. A full disk does not refuse it."""
         barrier = Batch()  # an empty one would not go to the writer
-        note_command("barrier", b"", b"").add(barrier)
+        note_command("barrier", b"", b"").add(barrier)  # erases a note that never exists
         return self.submit_here(barrier)
 
     def _is_held_back(self, batch: Batch) -> bool:

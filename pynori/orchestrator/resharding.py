@@ -109,20 +109,24 @@ async def _check_indexes(shards: Shards, target: Shard, failed_before: Collectio
 async def _check_copies(shards: Shards, shard_map: ShardMap) -> None:
     """Raise CannotFinish if a standby in any source has to write a part, and NotReady if one may have to."""
 
-    async def ask(source: Shard, node: str) -> tuple[Shard, Report] | None:
-        with suppress(NotReady):
+    async def ask(source: Shard, node: str) -> tuple[Shard, Report] | NotReady:
+        try:
             return source, await report_of(shards, source, node)
-        return None
+        except NotReady as failure:
+            return failure
 
     members = [(source, node) for source in shard_map.sources for node in source.members]
     results = await together(ask(source, node) for source, node in members if shards.network.is_reachable(node))
-    reports = [result for result in results if result is not None]
+    reports = [result for result in results if not isinstance(result, NotReady)]
     for source, report in reports:
         if report.has_blocked_copies:
             raise CannotFinish(f"{source.title} has lost a node during a batch, of which a new shard may have a part")
     for source, report in reports:
         if report.has_copies_in_doubt:
             raise NotReady(f"a batch in {source.title} waits for a node that does not respond")
+    for result in results:
+        if isinstance(result, NotReady):
+            raise result
 
 
 async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -> None:

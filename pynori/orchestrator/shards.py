@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from typing import Any, NamedTuple, Protocol, TypeVar
+from typing import Any, Final, NamedTuple, Protocol, TypeVar
 
 from pynori import limits
 from pynori.cluster.model.sharding import Shard, ShardMap
@@ -28,7 +28,7 @@ from pynori.runtime.net.calls import Items, NoResponse
 
 Result = TypeVar("Result")
 
-CANCEL_S_MAX = 1.0  # for which a failure waits for the calls that it has cancelled
+CANCEL_S_MAX: Final = 1.0  # for which a failure waits for the calls that it has cancelled
 
 # Errors of an instance that the next one would raise too.
 _NO_FAILOVER = (ShardMoved, Overloaded, NoLeader, DatabaseDisabled)
@@ -159,13 +159,13 @@ def may_fail_over(error: BaseException, instance: Instance, writes: bool) -> boo
 async def together(calls: Iterable[Awaitable[Result]]) -> list[Result]:
     """Wait for some calls at once. The first failure cancels the others, and is raised when they have ended."""
     pending = list(calls)
-    if len(pending) == 1:
-        return [await pending[0]]
+    if len(pending) <= 1:
+        return [await call for call in pending]
     futures = [asyncio.ensure_future(call) for call in pending]
     results = asyncio.gather(*futures)
-    results.add_done_callback(asyncio.Future.exception)  # a cancelled caller does not take it
+    results.add_done_callback(asyncio.Future.exception)  # or a failure after a cancellation would be logged
     try:
-        # Awaited directly, it would raise a failure in the place of the caller's cancellation if both came at once.
+        # `await results` would raise a failure in the place of the caller's cancellation if both came at once.
         await asyncio.wait([results])
         return results.result()
     except BaseException:

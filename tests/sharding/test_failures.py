@@ -76,16 +76,18 @@ def test_the_last_copy_of_a_shard_is_given_up_only_by_force(own_cluster):
     own_cluster.nodes[2].start()
 
 
-def test_a_node_that_stops_first_sends_what_the_restarted_one_has_missed(own_cluster):
+@pytest.mark.parametrize("shard_count", [0, 2])
+def test_a_node_that_stops_first_sends_what_the_restarted_one_has_missed(own_cluster, shard_count):
     first, second, _ = own_cluster.nodes
-    db = own_cluster.create(2, factor=2)
+    db = own_cluster.create(shard_count, factor=2)
+    ids = [f"things/{number}" for number in range(20)]
     stop_all([second])
-    wait_until(lambda: db.store({f"things/{number}": {} for number in range(20)}), ignore=(Refused,))
+    wait_until(lambda: db.store({id: {} for id in ids}), ignore=(Refused,))
     second.start()
     wait_until(lambda: db.server.ask("GET", "/cluster/topology")["Status"]["B"]["Connected"])
     stop_all([first])
 
     through_second = db.through(second)
-    wait_until(lambda: through_second.load("things/0") or True, ignore=(Refused,))
-    assert [id for id in (f"things/{number}" for number in range(20)) if through_second.load(id) is None] == []
+    wait_until(lambda: through_second.send("GET", "/stats").status == 200)
+    assert all(map(through_second.load, ids))
     first.start()

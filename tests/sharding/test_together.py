@@ -42,3 +42,13 @@ def test_a_failure_does_not_hide_a_cancellation():
                 await together([fail_when_cancelled(), asyncio.Event().wait()])
 
     asyncio.run(main())
+
+
+def test_no_calls_do_not_hide_a_cancellation():
+    async def main():
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                assert await together([]) == []
+                await asyncio.Event().wait()
+
+    asyncio.run(main())

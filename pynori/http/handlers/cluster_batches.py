@@ -35,7 +35,7 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     found = request.open_database()
     server, is_long = request.server, len(request.body) > STATE_LOOP_SIZE_BYTES_MAX
     adds, names, beside = await gil.run(is_long, partial(survey, commands))
-    if adds:
+    if adds and (found.shard.instance is None or any(isinstance(command, PutValue) for command in commands)):
         found.database.check_size()  # what the cluster has agreed on cannot be refused
     transactions_id = server.state.records.shared(found.name)["Topology"]["ClusterTransactionIdBase64"]
     restored_guard = partial(server.state.compare_exchange.restored_guard, found.name)

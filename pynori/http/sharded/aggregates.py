@@ -19,7 +19,7 @@ from pynori.http.sharded.orchestrator import Orchestrator
 from pynori.http.sharded.query_parts import catch_up_for
 from pynori.queries.plan.planner import selects_by_terms
 from pynori.queries.request import QueryRequest
-from pynori.queries.service import parsed
+from pynori.queries.service import parsed, reads_cluster_state
 from pynori.queries.values import Values
 from pynori.rql.ast import Query, SourceKind
 from pynori.runtime.net.calls import Streamed
@@ -44,7 +44,7 @@ async def respond(orchestrator: Orchestrator, query: QueryRequest) -> Answer:
         await request.server.databases.catch_up("")
         if _is_aggregate(orchestrator, tree) is False:
             raise ShardMoved(f"this node has just heard of the index '{tree.source.name}'")
-    if len(orchestrator.map.all_shards()) == 1:
+    if len(orchestrator.map.all_shards()) == 1 and not reads_cluster_state(query.text):
         return await settle(orchestrator.forward(orchestrator.any_shard()))
     return await orchestrator.send(
         orchestrator.any_shard(),

@@ -39,5 +39,5 @@ def test_a_cluster_wide_transaction_cannot_add_to_a_full_shard_through_another(d
     roomy_id = db.id_in(1 - db.shard_of("more$full"))
     with pytest.raises(Refused, match="has reached"):
         db.save(put(roomy_id, {}), put("later$full", {}), TransactionMode="ClusterWide")
-    db.save(put(roomy_id, {}), {"Type": "DELETE", "Id": BALLAST_IDS[0]}, TransactionMode="ClusterWide")
+    db.save({"Type": "DELETE", "Id": BALLAST_IDS[0]}, put(roomy_id, {}), TransactionMode="ClusterWide")
     assert db.load(BALLAST_IDS[0]) is None
