@@ -103,6 +103,10 @@ TABLE: list[tuple[str, dt.Topology, dict[str, NodeHealth], str, str]] = [
     ("a disk is full", group("AB"), {"A": node(), "B": node(state=FULL)}, "Demote B", "A//B"),
     ("all disks are full", group("AB"), {"A": node(state=FULL), "B": node(state=FULL)}, "", "AB//"),
     ("a newcomer has all", group("A", "B"), {"A": node(vector=A3), "B": node(vector=A3)}, "Promote B", "AB//"),
+    (
+        "a newcomer has all that a mentor with a full disk has",
+        group("A", "B"), {"A": node(vector=A3, state=FULL), "B": node(vector=A3)}, "Promote B", "AB//",
+    ),
     ("a newcomer lacks something", group("A", "B"), {"A": node(vector=A3), "B": node()}, "Status B", "A/B/"),
     (
         "a mentor is written to all the time",

@@ -206,6 +206,12 @@ class _Group:
         instance = self.instance(tag)
         return self.silent_ms(tag) <= limits.REPORT_FRESH_MS and instance is not None and instance.report.state == OPEN
 
+    def can_send(self, tag: str) -> bool:
+        """Whether the node is heard of, and its instance is open. A full disk does not keep it from sending."""
+        instance = self.instance(tag)
+        is_open = instance is not None and instance.report.state in (OPEN, FULL)
+        return is_open and self.silent_ms(tag) <= limits.REPORT_FRESH_MS
+
     def loss(self, tag: str) -> str | None:
         """Why the instance is taken to be lost; None when it is not."""
         silent_ms = self.silent_ms(tag)
@@ -244,7 +250,7 @@ class _Group:
         if instance is None or instance.report.state != OPEN:
             return NOT_OPEN
         mentor = groups.mentor(self.topology, tag)
-        mentor_instance = None if mentor is None or not self.is_fresh(mentor) else self.instance(mentor)
+        mentor_instance = None if mentor is None or not self.can_send(mentor) else self.instance(mentor)
         if mentor is None or mentor_instance is None:
             return NO_MENTOR
         wanted = _read(self.nodes[mentor].earlier_vector(mentor_instance, 2))
