@@ -11,7 +11,7 @@ from typing import Any
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import CommandResult
 from pynori.documents.view import key
-from pynori.errors import PynoriError, TimeoutExpired
+from pynori.errors import DiskFull, PynoriError, TimeoutExpired
 from pynori.http.batch.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
 from pynori.http.batch.proposal import Proposal
 from pynori.http.core.request import Request
@@ -22,12 +22,11 @@ from pynori.orchestrator.shards import Shards, together
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.cluster_transactions import Seen
-from pynori.server.parts.tenants.settings import Limit
 from pynori.server.server import Server
 
 DOCUMENT_COMMANDS = (Put, Delete)
 RESULTS_CALL = "transaction results"
-SIZE_CALL = "check size"
+ROOM_CALL = "check room"
 
 
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
@@ -48,15 +47,18 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     await gil.run(is_long, partial(propose_all, commands, proposal))
     await found.database.validate(proposal.trial)
     documents = proposal.documents
-    if found.shard.instance is not None and found.limits.limits[Limit.SIZE]:
-        await check_shard_sizes(found.shard.instance.shards, documents)
+    if documents and found.shard.instance is not None:
+        await check_room(found.shard.instance.shards, documents)
     agreement = server.state.transactions.propose(
         request.database_name, proposal.values, documents, not request.flag("disableatomicdocumentwrites"),
         request.raft_request_id(),
     )  # fmt: skip
     if documents and found.shard.instance is not None:
         index = await agreement
-        applied = await results_on_shards(found.shard.instance.shards, index, documents)
+        if found.shard.instance is None:  # its conversion was cancelled meanwhile
+            applied = await results_here(found, index, documents)
+        else:
+            applied = await results_on_shards(found.shard.instance.shards, index, documents)
     elif documents:
         index, applied = await found.transactions.run(agreement)
         if not applied:  # it is asked for again, and was applied before
@@ -66,15 +68,33 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     return await gil.run(is_long, partial(answer, commands, index, applied))
 
 
-async def check_shard_sizes(shards: Shards, documents: list[dict[str, Any]]) -> None:
-    """Raise DiskFull if a transaction would put a document into a shard that has reached its size limit."""
-    ids = [document["id"] for document in documents if document["document"] is not None]
+async def check_room(shards: Shards, documents: list[dict[str, Any]]) -> None:
+    """Raise DiskFull if a shard must not or cannot apply its part of a transaction, which the others would."""
 
     async def ask_all() -> None:
-        holders = {shard.number: shard for shard in map(shards.map.shard_of, ids)}
-        await shards.call_each(holders.values(), SIZE_CALL)
+        shard_map = shards.map
+        grows: dict[int, bool] = {}  # by the number of the shard
+        for document in documents:
+            number = shard_map.shard_of(document["id"]).number
+            grows[number] = grows.get(number, False) or document["document"] is not None
+        await together(shards.call(shard_map.numbered(number), ROOM_CALL, grows[number]) for number in grows)
 
     await shards.retrying(ask_all)
+
+
+def serve_room(opened: OpenDatabase, grows: bool) -> None:
+    if (reason := opened.database.growth_refused) is not None:
+        raise DiskFull(reason)
+    if grows:
+        opened.database.check_size()
+
+
+async def results_here(opened: OpenDatabase, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
+    """Return the results of an agreed transaction for some documents of one instance."""
+    results = await opened.transactions.results_at(index)
+    if len(results) == len(documents):
+        return results
+    return opened.transactions.seen(documents)  # the request is repeated, or another shard has held these buckets
 
 
 async def results_on_shards(shards: Shards, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
@@ -105,13 +125,13 @@ def register_calls(server: Server) -> None:
     """Let the node that proposes a transaction ask a shard for its room, and then for its results."""
 
     async def results_of(opened: OpenDatabase, index: int, asked: list[tuple[str, bool]]) -> list[Any]:
-        results = await opened.transactions.results_at(index)
-        if len(results) != len(asked):  # the request is repeated, or another shard has held these buckets
-            results = opened.transactions.seen([{"id": id, "document": None if gone else ""} for id, gone in asked])
+        results = await results_here(
+            opened, index, [{"id": id, "document": None if gone else ""} for id, gone in asked]
+        )
         return [astuple(result) if isinstance(result, Seen) else result.record_bytes for result in results]
 
     server.sharding.calls.register(RESULTS_CALL, results_of)
-    server.sharding.calls.register(SIZE_CALL, lambda opened: opened.database.check_size())
+    server.sharding.calls.register(ROOM_CALL, serve_room)
 
 
 def survey(commands: Sequence[AnyCommand]) -> tuple[bool, dict[int, str], set[bytes]]:
