@@ -26,6 +26,7 @@ from pynori.documents.numbers import has_prefix
 from pynori.documents.script_extensions import answer
 from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
 from pynori.orchestrator import departures
+from pynori.orchestrator.catch_up import CatchUp
 from pynori.orchestrator.commit import Coordinator
 from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, PartState, Transaction, has_receipt
 from pynori.orchestrator.held_parts import StoredPart, copy_contents, problems_of
@@ -68,6 +69,7 @@ class ShardInstance:
         self._locks = Locks()
         self._departures = departures.Departures(database, shards)
         self._succession = Succession(database, shards, self._departures)
+        self.catch_up = CatchUp(shard, shards.network)
         self.intents = Intents(database, self._own, self._locks, shards)
         self.copies = Copies(database, self._own, shards)
         self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self._admit_part)
@@ -87,6 +89,7 @@ class ShardInstance:
         """Take the group's present state, which it has had since a raft index."""
         self.shard = shard
         self._succession.follow(shard)
+        self.catch_up.follow(shard)
         if shard.state is State.RETIRED:
             self._buckets = None
         if shard.state is not State.FENCED:
@@ -112,7 +115,7 @@ class ShardInstance:
     @property
     def fence(self) -> int | None:
         """The raft index of the fence behind which no document can change any more, if there is one."""
-        has_parts = self.intents or self.coordinator.own_part_count or self.copies.are_in_doubt
+        has_parts = self.intents or self.coordinator.own_part_count or self.copies
         is_quiet = self._is_fenced and not has_parts
         return self._fence if is_quiet and not self._succession.awaited else None
 
@@ -138,6 +141,7 @@ class ShardInstance:
             )
         if self.is_leaving or not self._succession.is_due:
             raise ShardMoved(f"{self.shard.title} is moving to another node")
+        self.catch_up.admit()
 
     def _admit_part(self) -> None:
         """Raise ShardMoved unless this instance takes a part of a batch over several shards now."""
@@ -147,6 +151,7 @@ class ShardInstance:
 
     async def look(self) -> None:
         """Finish the batches that a failure has interrupted. Call it a few times per second."""
+        self.catch_up.look()
         await asyncio.gather(self.intents.resolve_old(), self.copies.resolve_old())
         with suppress(PynoriError):
             await self.coordinator.deliver_old()
@@ -157,6 +162,7 @@ class ShardInstance:
     async def close(self) -> None:
         self._is_closed = True
         self._succession.close()
+        self.catch_up.close()
         self._locks.close()
         self.copies.close()
         self._lift_fence()

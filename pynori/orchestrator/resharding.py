@@ -157,8 +157,8 @@ def _has_writes_of(receiver: Report, sender: Report) -> bool:
 def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
     for target in targets_of(shard_map, source):
         name = feed_name(target, target.members[0])
-        if report.fed.get(name, -1) < max(0, report.last_etag - slack_etags):
-            failure = report.feed_failures.get(name)
+        failure = report.feed_failures.get(name)
+        if report.fed.get(name, -1) < max(0, report.last_etag - (0 if failure else slack_etags)):
             raise NotReady(f"{target.title} gets no documents: {failure}" if failure else "documents are being copied")
 
 

@@ -54,6 +54,10 @@ class Network(Protocol):
     @property
     def node_tag(self) -> str: ...
 
+    @property
+    def connection_count(self) -> int:
+        """A number that changes before another node takes this one to be reachable again."""
+
     def map_of(self, database: str) -> ShardMap:
         """Return the present map of a database. Raises ShardMoved if it is not sharded, or DatabaseDoesNotExist."""
 

@@ -121,6 +121,7 @@ class OutgoingLink:
         self._connection = _Connection(self._changed)
         self._pause = ""  # why the link stands still; "": it does not
         self._resumed = asyncio.Event()
+        self._hurried = asyncio.Event()
         # The last failure in the log, which retries do not repeat, and whether it was a warning.
         self._logged_failure: tuple[str, bool] | None = None
         self._owner = destination.owner
@@ -143,6 +144,10 @@ class OutgoingLink:
             else:
                 self._resumed.set()
             self._changed.set()
+
+    def hurry(self) -> None:
+        """The receiver is back: end the pause before the next try to reach it."""
+        self._hurried.set()
 
     @property
     def is_paused(self) -> bool:
@@ -195,7 +200,10 @@ class OutgoingLink:
                 self.connected_at = None
             self._note_failure()
             pause_ms = min(max(2 * pause_ms, limits.REPLICATION_RETRY_MS_MIN), limits.REPLICATION_RETRY_MS_MAX)
-            await asyncio.sleep(pause_ms / 1_000)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_ms / 1_000):
+                    await self._hurried.wait()
+            self._hurried.clear()
 
     def _log_failure(self, error: PynoriError) -> None:
         """Log why there is no link.

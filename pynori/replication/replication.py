@@ -212,6 +212,24 @@ class Replication:
         behind = (link.destination.name for link in links if link.accepted < etag)
         return [tag for tag in behind if tag in self._holders]
 
+    async def send_up_to(self, tag: str, etag: int, wait_s: float) -> bool:
+        """Link to another instance now, and return whether it gets an etag in time. A paused link owes it nothing."""
+        for link in self.outgoing:
+            if link.destination.is_internal and link.destination.name == tag:
+                link.hurry()
+        changed = asyncio.Event()
+        self._progress.add(changed)
+        try:
+            async with asyncio.timeout(wait_s):
+                while tag in self.holders_behind(etag):
+                    changed.clear()
+                    await changed.wait()
+        except TimeoutError:
+            return False
+        finally:
+            self._progress.discard(changed)
+        return True
+
     def _needed(self, count: int | None) -> int:
         return (len(self._holders) + 1) // 2 if count is None else count
 

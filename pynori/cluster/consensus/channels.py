@@ -60,6 +60,7 @@ class Channels(ABC):
         self._incoming: dict[Channel, object] = {}  # with the raft ids of the callers
         self._callers: dict[int, tuple[Channel, str]] = {}  # by raft id: its latest channel, and the address it named
         self._refused: dict[int, tuple[str, float, float]] = {}  # by raft id: a copy's address, its first and last call
+        self.accepted_count = 0  # of the channels that other nodes have opened
         self._hello: Callable[[], dict[str, Any]] = dict
         self.tls: ClientTls | None = None  # of a secured node
         self.on_removed: Callable[[int], None] = lambda node_id: None  # that node says that this one has left
@@ -138,6 +139,7 @@ class Channels(ABC):
             if node_id in self._peers:
                 self._callers[node_id] = (channel, url)
         self._incoming[channel] = node_id
+        self.accepted_count += 1
         return channel
 
     def check(self, hello: dict[str, Any]) -> None:

@@ -81,11 +81,12 @@ class ShardedDatabases:
         named_nodes: Sequence[Sequence[str]],
         staying: Sequence[Shard],
         among: Collection[str] | None = None,
+        unfit: Collection[str] = (),
     ) -> list[list[str]]:
         """Choose the nodes of new groups. Each has an entry in `named_nodes`, which is empty to leave the choice open.
 
         They go to the nodes with the fewest of the `staying` shards, and then to those with the fewest databases.
-        among: the only nodes that may be chosen.
+        among: the only nodes that may be chosen. unfit: those that are chosen last, like the unreachable ones.
         """
         replica = self._replica
         loads = {tag: 0 for tag in topology.nodes(replica.topology) if among is None or tag in among}
@@ -93,7 +94,7 @@ class ShardedDatabases:
             for tag in loads.keys() & database_topology.instances(record["Topology"]):
                 loads[tag] += 1
         candidates = sorted(loads, key=lambda tag: (loads[tag], tag != replica.node_tag))
-        away = replica.away()
+        away = {*replica.away(), *unfit}
         topologies: list[Mapping[str, Any]] = [shard.topology for shard in staying]
         placed = []
         for named in named_nodes:

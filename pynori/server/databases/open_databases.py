@@ -48,6 +48,7 @@ class OpenDatabases:
         self.is_closing = False  # the server is: nothing is opened any more
         # By lower-case name, from the beginning of an unload to the end of the next load.
         self.unloaded: dict[str, UnloadedDatabase] = {}
+        self.has_room = True  # whether the disk of the data directory takes documents
         self.on_open: Callable[[Database], None] = lambda database: None  # called before the first request
         self.on_admit: Callable[[OpenDatabase], None] = lambda opened: None  # the same, with its parts
         self.tenants = Tenants()

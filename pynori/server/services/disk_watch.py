@@ -188,6 +188,7 @@ class DiskWatch(Service):
         look = functools.partial(self._measure_and_reserve, directories)
         space, apart = await asyncio.get_running_loop().run_in_executor(None, look)
         self.last = space
+        self._databases.has_room = not space.refuses
         reason = _refusal(self._directory, space)
         lost = {instance.database for instance in self._databases.open_databases() if instance.files_lost}
         for database in opened:

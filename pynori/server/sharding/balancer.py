@@ -24,6 +24,7 @@ from pynori.server.databases import relocation
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.changes import CANCELLED_AT, ShardChanges
+from pynori.server.sharding.room import unfit_nodes
 
 MEDIAN_CALL: Final = "median bucket"
 ROUND_S: Final = 2.0
@@ -95,7 +96,8 @@ class Balancer:
         targets = state.sharded.open_nodes(shard_map.name)
         topologies = {shard.name: dict(shard.topology) for shard in shard_map.shards}
         for move in relocation.plan_spread(topologies, targets, zones=relocation.zones_of(state)):
-            if move.source and not topologies[move.database]["PriorityOrder"]:
+            may_move = move.source and not topologies[move.database]["PriorityOrder"]
+            if may_move and not await unfit_nodes(self._shards(shard_map.name).network, [move.target]):
                 log.info("sharding", f"{move.database} moves from {move.source} to {move.target}", db=shard_map.name)
                 await self._databases.add_instance(move.database, move.target, None, move.source)
                 return True

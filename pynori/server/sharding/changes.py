@@ -21,10 +21,12 @@ from pynori.errors import (
     NotSupportedInSharding,
     OperationFailed,
 )
+from pynori.orchestrator.shards import Network
 from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.rand import Rand, base64_id
 from pynori.server.databases.databases import CreatedDatabase, Databases
 from pynori.server.sharding.definitions import check_loads, check_shardable
+from pynori.server.sharding.room import unfit_nodes
 
 CANCELLED_AT: Final = "MoveCancelledAt"  # in `ShardedDatabase`; the balancer then pauses
 
@@ -34,9 +36,10 @@ Wanted = tuple[Buckets, Sequence[str]]  # the buckets of a new group, and the no
 class ShardChanges:
     """The changes that one node proposes. Belongs to one event loop."""
 
-    def __init__(self, databases: Databases, state: ClusterState, clock: Clock, rand: Rand) -> None:
+    def __init__(self, databases: Databases, state: ClusterState, network: Network, clock: Clock, rand: Rand) -> None:
         self._databases = databases
         self._state = state
+        self._network = network
         self._clock = clock
         self._rand = rand
 
@@ -236,7 +239,8 @@ class ShardChanges:
         preferred = among or (open_nodes if len(open_nodes) >= factor else nodes)  # the number of copies comes first
         named_nodes = [named for _, named in wanted]
         tags = {*preferred, *(tag for named in named_nodes for tag in named if tag in nodes)}
-        placed = self._state.sharded.place(min(factor, len(tags)), named_nodes, staying, tags)
+        unfit = () if all(named_nodes) else await unfit_nodes(self._network, sorted(tags))
+        placed = self._state.sharded.place(min(factor, len(tags)), named_nodes, staying, tags, unfit)
         if records.is_encrypted(record):
             database_topology.check_stays(record["Topology"])
             name, keys = sharding.plain_name(record["DatabaseName"]), self._databases.keys

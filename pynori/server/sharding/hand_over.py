@@ -1,16 +1,18 @@
-"""An instance's side of a resharding: its reports, the take-over of a target, and the end of a retired instance."""
+"""An instance's side of handing a shard over: its reports, the take-over of a target, and the end of a retired one."""
 
 from __future__ import annotations
 
 import asyncio
 import shutil
+from contextlib import suppress
 
 from pynori_core.documents import EMPTY_FRAME, add_frame
 
 from pynori.cluster.model.sharding import ORIGINAL, ShardMap, State
 from pynori.cluster.state import ClusterState
-from pynori.errors import OperationFailed, WrongShard, with_our_errors
+from pynori.errors import DiskFull, OperationFailed, WrongShard, with_our_errors
 from pynori.indexes.shard_loads import RULE
+from pynori.orchestrator.catch_up import Sent
 from pynori.orchestrator.resharding import Report
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard_feeds import feeds, successors
@@ -24,6 +26,7 @@ async def report(opened: OpenDatabase) -> Report:
     """Return the report of an instance. If it takes no writes, that comes after all that were on their way."""
     database, instance = opened.database, opened.shard.instance
     assert instance is not None
+    await instance.copies.drop_applied()
     fence, has_left = instance.fence, instance.has_left
     if fence is not None or (has_left and not opened.is_sealed):
         await opened.transactions.catch_up()
@@ -39,13 +42,25 @@ async def report(opened: OpenDatabase) -> Report:
         vector=vector,
         last_etag=database.last_etag,
         fed={link.destination.name: link.accepted for link in links if link.confirmed_at is not None},
-        feed_failures={link.destination.name: link.failure for link in links if link.failure},
+        feed_failures={link.destination.name: why for link in links if (why := link.failure or link.lasting_failure)},
         index_failures={index.name: why for index in opened.indexes.all() if (why := index.failure)},
         document_count=database.document_count(),
         size_bytes=database.size_bytes(),
         used_bytes=pages_bytes(database.store.environment()),
         free_bytes=None if database.directory is None else shutil.disk_usage(database.directory).free,
     )
+
+
+async def send_missed_writes(opened: OpenDatabase, node: str, wait_s: float) -> Sent:
+    """Send the instance on a node that has returned what this one has, for up to some time."""
+    with suppress(DiskFull):  # it refuses all writes then
+        await opened.database.finish_writes()
+    replication = opened.replication
+    etag = opened.database.last_etag
+    accepted_before = replication.accepted_etags().get(node)
+    if await replication.send_up_to(node, etag, wait_s):
+        return Sent.ALL
+    return Sent.NOTHING if replication.accepted_etags().get(node) == accepted_before else Sent.SOME
 
 
 async def index_output(opened: OpenDatabase) -> list[str]:
@@ -70,6 +85,7 @@ async def adopt_vector(opened: OpenDatabase, vector: str) -> None:
         batch = database.batch()
         with_our_errors(add_frame)(batch, EMPTY_FRAME, vector)
         await database.apply_batch(batch)
+        instance.catch_up.note_complete()
 
 
 async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:

@@ -45,6 +45,10 @@ class ShardNetwork:
     def node_tag(self) -> str:
         return self._state.node_tag
 
+    @property
+    def connection_count(self) -> int:
+        return self._state.driver.transport.accepted_count
+
     def map_of(self, database: str) -> ShardMap:
         if (shard_map := self._state.sharded.maps.get(database.lower())) is None:
             if not self._state.records.has(database):

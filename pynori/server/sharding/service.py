@@ -16,6 +16,7 @@ from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
+from pynori.orchestrator import catch_up
 from pynori.orchestrator.resharding import Resharding
 from pynori.orchestrator.shards import Shards
 from pynori.queries.sharded.quick import QuickParts
@@ -35,6 +36,7 @@ from pynori.server.sharding import (
     metrics,
     orphans,
     renewals,
+    room,
     subscription_deliveries,
 )
 from pynori.server.sharding.calls import Needs, ShardCalls
@@ -56,13 +58,15 @@ class ShardingService(Service):
         self.calls.register("index output", hand_over.index_output, Needs.OPEN)
         self.calls.register("adopt vector", hand_over.adopt_vector, Needs.OPEN)
         self.calls.register("take over", hand_over.take_over, Needs.OPEN)
+        self.calls.register(catch_up.CALL, hand_over.send_missed_writes, Needs.OPEN)
         self.calls.register(renewals.CALL, renewals.serve, Needs.OPEN)
         self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
+        self.calls.register_for_node(room.CALL, lambda *addressed: databases.has_room)
         self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer)
         self.deliveries = subscription_deliveries.Deliveries(state, self.network)
         self.calls.register_for_node(subscription_deliveries.CALL, self.deliveries.serve)
-        self.changes = ShardChanges(databases, state, clock, rand)
+        self.changes = ShardChanges(databases, state, self.network, clock, rand)
         self._balancer = balancer.Balancer(state, databases, self.changes, self.shards, clock)
         self._databases = databases
         self._state = state

@@ -47,7 +47,16 @@ class Cluster:
         self.network = Network(self.time, chance, lambda text: None)
         self.network.late_share = 0.0
         self.nodes = [
-            Node(f"node{number}", directory, self.time, self.network, chance, lambda *note: None, lambda node: None)
+            Node(
+                f"node{number}",
+                directory,
+                self.time,
+                self.network,
+                chance,
+                lambda *note: None,
+                lambda node: None,
+                watches_space=True,
+            )
             for number in range(node_count)
         ]
 

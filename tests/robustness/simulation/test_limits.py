@@ -1,4 +1,4 @@
-"""A sharded database with a shard that has reached its size limit."""
+"""A sharded database with a shard that has reached its size limit, or whose disk is full."""
 
 import random
 
@@ -41,3 +41,40 @@ def test_a_cluster_wide_transaction_cannot_add_to_a_full_shard_through_another(d
         db.save(put(roomy_id, {}), put("later$full", {}), TransactionMode="ClusterWide")
     db.save({"Type": "DELETE", "Id": BALLAST_IDS[0]}, put(roomy_id, {}), TransactionMode="ClusterWide")
     assert db.load(BALLAST_IDS[0]) is None
+
+
+@pytest.fixture
+def ids_by_shard(cluster):
+    """Create a database with a document in a shard on node A, and in one on node B. The disk of B is then full."""
+    db = SimulatedDb(cluster, 0)
+    shards = {"0": {"Members": ["A"]}, "1": {"Members": ["B"]}}
+    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Sharding": {"Shards": shards}}, name=NAME)
+    ids = [db.id_in(shard) for shard in range(2)]
+    db.store({id: {"Version": 1} for id in ids})
+    cluster.nodes[1].storage.is_full = True
+    advance_until(cluster, lambda: not cluster.nodes[1].server.databases.has_room)
+    return ids
+
+
+def test_a_cluster_wide_transaction_is_refused_whole_by_a_full_disk(cluster, ids_by_shard):
+    db = SimulatedDb(cluster, 0)
+    with pytest.raises(Refused, match="507"):
+        db.save(*(put(id, {"Version": 2}) for id in ids_by_shard), TransactionMode="ClusterWide")
+    assert [db.load(id)["Version"] for id in ids_by_shard] == [1, 1]
+
+
+def test_new_shards_avoid_a_full_disk(cluster, ids_by_shard):
+    db = SimulatedDb(cluster, 0)
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=2)
+    advance_until(cluster, lambda: db.status()["LastResharding"])
+    cluster.wait(20)  # in which the balancer would move one back
+    assert [(shard["Members"], shard["Promotables"]) for shard in db.status()["Shards"]] == [(["A"], [])] * 2
+    db.store({id: {"Version": 2} for id in ids_by_shard})
+
+
+def test_the_only_copy_of_a_shard_moves_away_from_a_full_disk(cluster, ids_by_shard):
+    db = SimulatedDb(cluster, 0)
+    cluster.run(cluster.leader.databases.add_instance(f"{NAME}$1", "A", None, "B"))
+    advance_until(cluster, lambda: cluster.nodes[1].find(f"{NAME}$1") is None)
+    assert db.load(ids_by_shard[1])["Version"] == 1
+    db.store({id: {"Version": 2} for id in ids_by_shard})

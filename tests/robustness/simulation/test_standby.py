@@ -7,6 +7,7 @@ from unittest import mock
 
 import pytest
 
+from pynori.orchestrator import held_parts
 from pynori.orchestrator.commit import Coordinator
 from pynori.orchestrator.resharding import NEARLY_CURRENT_ETAGS, Resharding
 from pynori.replication.outgoing import OutgoingLink
@@ -92,6 +93,23 @@ def test_the_part_of_a_lost_primary_is_locked_and_then_written_by_a_standby_that
     advance_until(cluster, lambda: not copy_count(cluster, 1, 1))
     assert (db.load(first) is not None, likes(db, second)) == (True, 1)
     db.store({second: {}})
+
+
+def test_a_resharding_does_not_switch_past_a_copy_that_is_not_yet_in_doubt(cluster, monkeypatch):
+    monkeypatch.setattr(held_parts, "DOUBT_S", 10)
+    db, (first, second) = create(cluster, "AB", "CB")
+    db.store({second: {}})
+    with (
+        before_the_decision(lambda: cluster.time.after(0.0, lambda: cluster.nodes[2].crash(lost_power=False))),
+        pytest.raises(Refused, match="the batch is stored"),
+    ):
+        db.save(put(first, {}), increment(second))
+    remove(cluster, db, "C")
+    db.ask("POST", "/admin/resharding/split", name=NAME, shard=1)
+
+    advance_until(cluster, lambda: db.status()["LastResharding"] and db.status()["Resharding"] is None)
+    cluster.wait(5)
+    assert likes(db, second) == 1
 
 
 def test_a_part_that_changed_nothing_is_not_repeated_over_a_later_write(cluster):

@@ -22,6 +22,7 @@ EXPECTED = (
     "another cluster counts this node as a member",  # an emptied node; any other one would keep it as a problem
     "databases refuse documents: the disk of",
     "cannot be applied: the disk of",  # a transaction, until there is room
+    "has lost a node during a batch, of which a new shard may have a part",  # which cancels a resharding
 )
 
 

@@ -1,0 +1,87 @@
+"""The first member of a shard returns after a failure, in which another one has served."""
+
+import asyncio
+from unittest import mock
+
+import pytest
+
+from pynori import limits
+from pynori.orchestrator.catch_up import STEP_S
+from pynori.replication.outgoing import OutgoingLink
+from tests.robustness.simulation.requests import SimulatedDb, simulated_cluster
+from tests.robustness.simulation.test_standby import create
+
+IDS = [f"things/{number}" for number in range(30)]
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with simulated_cluster(tmp_path, 3) as simulated:
+        yield simulated
+
+
+@pytest.fixture
+def db(cluster):
+    """A shard that prefers node B, through node A. The supervisor does not change its order."""
+    database, _ = create(cluster, "BC")
+    database.ask("POST", "/admin/cluster/observer/suspend", value="true")
+    return database
+
+
+def write_singly(db):
+    for id in IDS:
+        db.store({id: {}})
+
+
+def run_until_reachable(cluster, tag):
+    cluster.time.run(cluster.time.now + 60, lambda: tag not in cluster.leader.state.away())
+
+
+def slow_links(pause_s):
+    plain = OutgoingLink._read
+
+    async def read(*arguments):
+        await asyncio.sleep(pause_s)
+        await plain(*arguments)
+
+    return mock.patch.object(OutgoingLink, "_read", read)
+
+
+def test_a_restarted_member_has_the_missed_writes_for_its_first_request(cluster, db):
+    cluster.nodes[1].crash(lost_power=False)
+    cluster.wait(1)
+    write_singly(db)
+    with slow_links(0.5):
+        cluster.nodes[1].restart()
+        run_until_reachable(cluster, "B")
+        assert SimulatedDb(cluster, 1).load(IDS[-1]) is not None
+
+
+def test_so_has_one_that_was_cut_off(cluster, db):
+    cut_off = cluster.nodes[1].name
+    cluster.network.cuts.update(
+        way for node in cluster.nodes[::2] for way in ((node.name, cut_off), (cut_off, node.name))
+    )
+    cluster.wait(1.5 * limits.CHANNEL_SILENCE_MS / 1_000)
+    write_singly(db)
+    with slow_links(0.5):
+        cluster.network.cuts.clear()
+        cluster.network.wake()
+        run_until_reachable(cluster, "B")
+        assert db.load(IDS[-1]) is not None
+
+
+def test_the_next_member_serves_during_a_long_catch_up(cluster, db):
+    cluster.nodes[1].crash(lost_power=False)
+    cluster.wait(1)
+    write_singly(db)
+    with slow_links(0.5), mock.patch.object(limits, "REPLICATION_STEP_ITEMS", 1):
+        with mock.patch.object(limits, "REPLICATION_BATCH_ITEMS_MAX", 1):
+            cluster.nodes[1].restart()
+            run_until_reachable(cluster, "B")
+            began = cluster.time.now
+            assert db.load(IDS[-1]) is not None
+            assert cluster.time.now - began < STEP_S + 1
+        for id in IDS:
+            assert db.save({"Type": "DELETE", "Id": id})[0]["Deleted"]
+            cluster.wait(0.7)
