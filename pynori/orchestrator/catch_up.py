@@ -1,13 +1,15 @@
 """Keeps an instance that returns from serving its shard before it has the writes that it has missed.
 
 All nodes prefer the first Member that they can reach, so they go back to it in the moment in which they reach it again.
-A later Member has served until then. The instance therefore holds requests back, when it opens and whenever a node
-connects to its own, until the later Members have sent what they have. If that takes long, they go on serving meanwhile.
+A later Member has served until then. The instance therefore holds requests back until the later Members have sent what
+they have: when it opens, when a node connects to its own, and when it moves forward in the order. If that takes long,
+they go on serving meanwhile.
 """
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from enum import IntEnum
 from typing import Final
 
@@ -37,12 +39,19 @@ class CatchUp:
         self._connection_count: int | None = None  # of its node, when it last began to catch up
         self._task: asyncio.Task[None] | None = None
         self._leaves_requests = False  # to the next instance, instead of holding them back
-        self.follow(shard)
+        self._shard = shard
+        self._later_nodes = self._nodes_behind(shard)
 
     def follow(self, shard: Shard) -> None:
-        members, own_tag = shard.members, self._network.node_tag
+        earlier_nodes = set(self._shard.members).difference(self._nodes_behind(self._shard))
         self._shard = shard
-        self._later_nodes = members[members.index(own_tag) + 1 :] if own_tag in members and shard.is_current else ()
+        self._later_nodes = self._nodes_behind(shard)
+        if not earlier_nodes.isdisjoint(self._later_nodes):  # the order has changed
+            self._connection_count = None
+
+    def _nodes_behind(self, shard: Shard) -> Sequence[str]:
+        members, own_tag = shard.members, self._network.node_tag
+        return members[members.index(own_tag) + 1 :] if own_tag in members else ()
 
     def note_complete(self) -> None:
         """The instance is known to have all writes of its shard now."""
@@ -50,7 +59,8 @@ class CatchUp:
 
     def look(self) -> None:
         """Begin to catch up if that is due."""
-        if self._later_nodes and self._task is None and self._connection_count != self._network.connection_count:
+        is_due = self._later_nodes and self._connection_count != self._network.connection_count
+        if is_due and self._task is None and self._shard.is_current:
             self._task = asyncio.create_task(self._run(), name=f"catching up of {self._shard.name}")
 
     def admit(self) -> None:

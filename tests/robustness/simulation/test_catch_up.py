@@ -8,7 +8,7 @@ import pytest
 from pynori import limits
 from pynori.orchestrator.catch_up import STEP_S
 from pynori.replication.outgoing import OutgoingLink
-from tests.robustness.simulation.requests import SimulatedDb, simulated_cluster
+from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster
 from tests.robustness.simulation.test_standby import create
 
 IDS = [f"things/{number}" for number in range(30)]
@@ -85,3 +85,11 @@ def test_the_next_member_serves_during_a_long_catch_up(cluster, db):
         for id in IDS:
             assert db.save({"Type": "DELETE", "Id": id})[0]["Deleted"]
             cluster.wait(0.7)
+
+
+def test_a_member_that_is_put_first_has_the_writes_of_the_previous_one(cluster, db):
+    with slow_links(0.5):
+        write_singly(db)
+        order = {"MembersOrder": ["C", "B"], "Fixed": False}
+        db.ask("POST", "/admin/databases/reorder", order, name=f"{NAME}$0")
+        assert db.load(IDS[-1]) is not None
