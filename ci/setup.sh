@@ -79,7 +79,7 @@ set_up() {
             install_requirements build
             install_requirements build runtime "$@" &
             requirements=$!
-            trap wait EXIT
+            trap wait EXIT # if the build fails, that pip must end before the lock does
             "$venv/bin/python" -m pip install --quiet --no-build-isolation --no-deps --editable "$root"
             wait "$requirements"
             "$venv/bin/python" -c 'import ctypes; ctypes.CDLL("libnghttp2.so.14")' 2>/dev/null ||

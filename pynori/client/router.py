@@ -24,7 +24,7 @@ from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.shards import Shard, ShardTable
-from pynori.documents.wire import TICKET_FIELD, Counts, counts_of, covers, merged
+from pynori.documents.wire import PREFERRED_FIELD, TICKET_FIELD, Counts, counts_of, covers, merged
 from pynori.errors import (
     CODE_FIELD,
     DatabaseClosed,
@@ -127,7 +127,7 @@ class Router:
         if shard is None or shard.node is not node:
             return None
         path = database_path(shard.name, call.path.removeprefix(database_path(self._name, "")))
-        reply = self.exchange(node, replace(call, path=path), fields)
+        reply = self.exchange(node, replace(call, path=path), {**fields, PREFERRED_FIELD: "true"})
         if reply.status not in REFUSED and reply.fields.get(CODE_FIELD.lower()) != WrongShard.code:
             return reply
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):

@@ -12,6 +12,8 @@ QUERY_KEY = "requestid"  # the URL parameter of a batch that holds its request i
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
 # A request with this header field and the value "true" means its ids as they are, unless they end in "/" or "|".
 LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
+# A request with this header field names a shard, and is refused unless this node serves that shard for all nodes.
+PREFERRED_FIELD = "Pynori-Preferred-Instance"
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"

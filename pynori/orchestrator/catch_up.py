@@ -2,102 +2,119 @@
 
 All nodes prefer the first Member that they can reach, so they go back to it in the moment in which they reach it again.
 A later Member has served until then. The instance therefore holds requests back until the later Members have sent what
-they have: when it opens, when a node connects to its own, and when it moves forward in the order. If that takes long,
-they go on serving meanwhile.
+they have: when it opens, when a node connects to its own, and when it moves forward in the order. If that takes longer
+than one step, it defers to them, and they go on serving until it has caught up.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from enum import IntEnum
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final
 
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import DatabaseClosed, PynoriError, ShardMoved
-from pynori.orchestrator.shards import Instance, Network
+from pynori.orchestrator.shards import Instance, Network, together
 from pynori.runtime import log
 
 CALL: Final = "send missed writes"
-STEP_S: Final = 3.0  # for which a sibling sends before it responds; requests are held back for one such step
-RESPONSE_S_MAX: Final = 5.0
-
-
-class Sent(IntEnum):
-    """How much of its writes a sibling has sent in one step."""
-
-    NOTHING = 0
-    SOME = 1
-    ALL = 2
+STEP_S: Final = 3.0  # for which a sibling sends before it responds
+RESPONSE_S_MAX: Final = 5.0  # after which a sibling counts as failed; requests are held back for at most so long
 
 
 class CatchUp:
-    """Whether one instance may lack writes that others have acknowledged in its place. Belongs to its event loop."""
+    """One instance's side of catching up, as the one that returns and as its sibling. Belongs to its event loop."""
 
     def __init__(self, shard: Shard, network: Network) -> None:
         self._network = network
-        self._connection_count: int | None = None  # of its node, when it last began to catch up
-        self._task: asyncio.Task[None] | None = None
-        self._leaves_requests = False  # to the next instance, instead of holding them back
+        self._loop = asyncio.get_running_loop()
         self._shard = shard
         self._later_nodes = self._nodes_behind(shard)
+        self._connection_count: int | None = None  # of its node, as of the last catch-up
+        self._task: asyncio.Task[None] | None = None
+        self._defers = False  # it has its siblings serve, instead of holding requests back
+        self._has_served = False  # since it last sent all of its writes to an earlier Member
+        self._stands_in_until = 0.0  # by the time of the event loop
 
     def follow(self, shard: Shard) -> None:
-        earlier_nodes = set(self._shard.members).difference(self._nodes_behind(self._shard))
+        """Take the present order of the Members."""
+        earlier_nodes = set(self._shard.members).difference(self._later_nodes)
         self._shard = shard
         self._later_nodes = self._nodes_behind(shard)
-        if not earlier_nodes.isdisjoint(self._later_nodes):  # the order has changed
+        if not earlier_nodes.isdisjoint(self._later_nodes):
             self._connection_count = None
 
     def _nodes_behind(self, shard: Shard) -> Sequence[str]:
         members, own_tag = shard.members, self._network.node_tag
         return members[members.index(own_tag) + 1 :] if own_tag in members else ()
 
-    def note_complete(self) -> None:
-        """The instance is known to have all writes of its shard now."""
-        self._connection_count = self._network.connection_count
+    def close(self) -> None:
+        self._later_nodes = ()
+        if self._task is not None:
+            self._task.cancel()
+
+    # ---- the instance that returns
+
+    def admit(self) -> None:
+        """Raise ShardMoved if a new request has to wait, or DatabaseClosed if it has to go to the next instance."""
+        self.look()
+        if self._task is not None:
+            error = DatabaseClosed if self._defers else ShardMoved
+            raise error(f"{self._shard.title} is catching up on node {self._network.node_tag}")
+        self._has_served = True
 
     def look(self) -> None:
         """Begin to catch up if that is due."""
         is_due = self._later_nodes and self._connection_count != self._network.connection_count
         if is_due and self._task is None and self._shard.is_current:
+            self.dismiss()
             self._task = asyncio.create_task(self._run(), name=f"catching up of {self._shard.name}")
 
-    def admit(self) -> None:
-        """Raise an Unavailable unless the instance may serve."""
-        self.look()
-        if self._task is not None:
-            error = DatabaseClosed if self._leaves_requests else ShardMoved
-            raise error(f"{self._shard.title} is catching up on node {self._network.node_tag}")
+    def dismiss(self) -> None:
+        """Take what has happened so far as no reason for a further catch-up."""
+        self._connection_count = self._network.connection_count
 
     async def _run(self) -> None:
-        self.note_complete()
+        """End after a step in which requests were held back, since the siblings take writes during the others."""
         try:
-            for node in self._later_nodes:
-                await self._catch_up_with(node)
+            while (is_behind := await self._step()) or self._defers:
+                if is_behind and not self._defers:
+                    log.info("sharding", "another instance serves until this one has caught up", db=self._shard.name)
+                self._defers = is_behind
         finally:
+            self._defers = False
             self._task = None
 
-    async def _catch_up_with(self, node: str) -> None:
-        while (sent := await self._ask(node)) is Sent.SOME:
-            self._leaves_requests = True
-            while await self._ask(node) is Sent.SOME:
-                pass
-            self._leaves_requests = False  # what the sibling has taken meanwhile is still missing
-        if sent is Sent.NOTHING:
-            text = f"this instance serves although it does not get the last writes of node {node}"
-            log.warn("sharding", text, db=self._shard.name)
+    async def _step(self) -> bool:
+        """Return whether this instance still lacks writes that a sibling has taken."""
+        return any(await together(map(self._ask, self._later_nodes)))
 
-    async def _ask(self, node: str) -> Sent | None:
-        """Return None if the sibling is unavailable. This instance then serves as after any failure."""
-        sibling = Instance.of(self._shard, node)
-        try:
+    async def _ask(self, node: str) -> bool:
+        """If the sibling is unavailable, this instance serves as after any failure. One that opens is waited for."""
+        arguments = (self._network.node_tag, self._defers)
+        with suppress(TimeoutError, PynoriError):
             async with asyncio.timeout(RESPONSE_S_MAX):
-                return Sent(await self._network.send(sibling, CALL, (self._network.node_tag, STEP_S)))
-        except (TimeoutError, PynoriError):
-            return None
+                while True:
+                    with suppress(DatabaseClosed):
+                        return bool(await self._network.send(Instance.of(self._shard, node), CALL, arguments))
+                    await self._network.next_change()
+        return False
 
-    def close(self) -> None:
-        self._later_nodes = ()
-        if self._task is not None:
-            self._task.cancel()
+    # ---- its sibling
+
+    @property
+    def stands_in(self) -> bool:
+        """Whether an earlier Member defers to this instance."""
+        return self._loop.time() < self._stands_in_until
+
+    async def serve(self, is_deferred_to: bool, send: Callable[[float], Awaitable[bool]]) -> bool:
+        """Send for one step, and return whether the caller still lacks writes that this instance has taken.
+
+        send: gets the seconds to wait, and returns whether the caller has everything.
+        """
+        self._stands_in_until = self._loop.time() + RESPONSE_S_MAX if is_deferred_to else 0.0
+        is_sent = await send(STEP_S)
+        if is_sent and not is_deferred_to:
+            self._has_served = False
+        return self._has_served and not is_sent

@@ -139,8 +139,13 @@ class ShardInstance:
             raise ShardMoved(
                 f"{self.shard.title} has moved, and lacks the last writes of node {self._succession.awaited}"
             )
-        if self.is_leaving or not self._succession.is_due:
+        if self.is_leaving or not (self._succession.is_due or self.catch_up.stands_in):
             raise ShardMoved(f"{self.shard.title} is moving to another node")
+
+    def check_preferred(self) -> None:
+        """Raise an Unavailable unless the nodes give the requests for this shard to this instance now."""
+        if (node := self.shards.preferred_node(self.shard)) != self._own.node:
+            raise ShardMoved(f"node {node} serves {self.shard.title}")
         self.catch_up.admit()
 
     def _admit_part(self) -> None:

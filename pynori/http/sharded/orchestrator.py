@@ -15,6 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori.cluster.model.sharding import SEPARATOR, Shard, ShardMap
+from pynori.documents.wire import PREFERRED_FIELD
 from pynori.errors import DatabaseDisabled, InvalidArgument, ShardMoved, Unavailable
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
@@ -23,6 +24,7 @@ from pynori.http.sharded import forwarding
 from pynori.http.sharded.forwarding import ShardRequest, shard_request
 from pynori.orchestrator.shards import Instance, Shards, may_fail_over, together
 
+_PREFERRED: Final = PREFERRED_FIELD.lower().encode()
 SHARD_NUMBER: Final = "shardnumber"  # a query key that sends any request to one shard, with `nodeTag` to one instance
 CONDITIONS: Final = (b"if-none-match", b"if-match", b"if-modified-since")
 
@@ -188,6 +190,8 @@ class Rule:
             opened, _ = request.server.databases.look_up(request.database_name.lower())
             if self.is_gated and opened is not None and opened.shard.instance is not None:
                 opened.shard.instance.admit()
+                if _PREFERRED in request.fields:
+                    opened.shard.instance.check_preferred()
             return None
         try:
             reply = self.begin(request, is_repeated=False)

@@ -19,9 +19,9 @@ from pynori_core.documents import id_bucket
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.numbers import ID_PREFIX
-from pynori.documents.receipts import RequestId
+from pynori.documents.receipts import RequestId, voiding
 from pynori.documents.wire import QUERY_KEY, UNKNOWN
-from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError
+from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError, Unavailable
 from pynori.http.batch.command_list import parse
 from pynori.http.batch.commands import PatchMany
 from pynori.http.core.request import Request
@@ -97,9 +97,22 @@ def _batch(orchestrator: Orchestrator) -> Reply:
 def _with_request_id(orchestrator: Orchestrator) -> Reply:
     """Give a batch to the instance that has issued its request id, if that is here, and else to its first shard."""
     request = orchestrator.request
-    if (opened := _instance_of_request_id(request)) is not None:
-        return run_here(opened, shard_request(request))
-    return orchestrator.forward(orchestrator.map.shard_of(first_id(request)))
+    opened = _instance_of_request_id(request)
+    if opened is None:
+        return orchestrator.forward(orchestrator.map.shard_of(first_id(request)))
+    if (instance := opened.shard.instance) is not None and instance.shard.is_current:
+        try:
+            instance.check_preferred()
+        except Unavailable:
+            return _only_repeat(opened, request)
+    return run_here(opened, shard_request(request))
+
+
+async def _only_repeat(opened: OpenDatabase, request: Request) -> Answer:
+    """Have an instance that does not serve repeat its response, or say that the request id has expired."""
+    with suppress(InvalidArgument):  # the id has been used or has expired
+        await opened.database.submit(voiding(RequestId.parse(request.text(QUERY_KEY)).name))
+    return await settle(run_here(opened, shard_request(request)))
 
 
 def _check_behavior(request: Request) -> None:

@@ -67,6 +67,7 @@ class ShardCalls:
             raise ShardMoved(f"database '{name}' is not sharded on this node")
         if needs is Needs.SERVING:
             opened.shard.instance.admit()
+            opened.shard.instance.catch_up.admit()
         return opened
 
     def serve_peer(self, name: str, addressed: Sequence[Any], input: Items | None) -> Any:

@@ -12,7 +12,6 @@ from pynori.cluster.model.sharding import ORIGINAL, ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import DiskFull, OperationFailed, WrongShard, with_our_errors
 from pynori.indexes.shard_loads import RULE
-from pynori.orchestrator.catch_up import Sent
 from pynori.orchestrator.resharding import Report
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard_feeds import feeds, successors
@@ -51,16 +50,16 @@ async def report(opened: OpenDatabase) -> Report:
     )
 
 
-async def send_missed_writes(opened: OpenDatabase, node: str, wait_s: float) -> Sent:
-    """Send the instance on a node that has returned what this one has, for up to some time."""
-    with suppress(DiskFull):  # it refuses all writes then
-        await opened.database.finish_writes()
-    replication = opened.replication
-    etag = opened.database.last_etag
-    accepted_before = replication.accepted_etags().get(node)
-    if await replication.send_up_to(node, etag, wait_s):
-        return Sent.ALL
-    return Sent.NOTHING if replication.accepted_etags().get(node) == accepted_before else Sent.SOME
+async def send_missed_writes(opened: OpenDatabase, node: str, is_deferred_to: bool) -> bool:
+    """Send to the instance on a node that has returned. See `CatchUp.serve`."""
+
+    async def send(wait_s: float) -> bool:
+        with suppress(DiskFull):  # it refuses all writes then
+            await opened.database.finish_writes()
+        return await opened.replication.send_up_to(node, opened.database.last_etag, wait_s)
+
+    assert opened.shard.instance is not None
+    return await opened.shard.instance.catch_up.serve(is_deferred_to, send)
 
 
 async def index_output(opened: OpenDatabase) -> list[str]:
@@ -85,7 +84,7 @@ async def adopt_vector(opened: OpenDatabase, vector: str) -> None:
         batch = database.batch()
         with_our_errors(add_frame)(batch, EMPTY_FRAME, vector)
         await database.apply_batch(batch)
-        instance.catch_up.note_complete()
+        instance.catch_up.dismiss()  # it has all writes of the other instances
 
 
 async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:

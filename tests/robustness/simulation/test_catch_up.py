@@ -57,7 +57,7 @@ def test_a_restarted_member_has_the_missed_writes_for_its_first_request(cluster,
         assert SimulatedDb(cluster, 1).load(IDS[-1]) is not None
 
 
-def test_so_has_one_that_was_cut_off(cluster, db):
+def test_a_member_that_was_cut_off_has_the_missed_writes_for_its_first_request(cluster, db):
     cut_off = cluster.nodes[1].name
     cluster.network.cuts.update(
         way for node in cluster.nodes[::2] for way in ((node.name, cut_off), (cut_off, node.name))
@@ -71,20 +71,44 @@ def test_so_has_one_that_was_cut_off(cluster, db):
         assert db.load(IDS[-1]) is not None
 
 
-def test_the_next_member_serves_during_a_long_catch_up(cluster, db):
+@pytest.mark.parametrize("is_moving", [False, True])
+def test_the_next_member_serves_during_a_long_catch_up(cluster, db, is_moving):
+    if is_moving:
+        cluster.run(cluster.leader.databases.add_instance(f"{NAME}$0", "A", None, "B"))
     cluster.nodes[1].crash(lost_power=False)
     cluster.wait(1)
     write_singly(db)
-    with slow_links(0.5), mock.patch.object(limits, "REPLICATION_STEP_ITEMS", 1):
-        with mock.patch.object(limits, "REPLICATION_BATCH_ITEMS_MAX", 1):
-            cluster.nodes[1].restart()
-            run_until_reachable(cluster, "B")
-            began = cluster.time.now
-            assert db.load(IDS[-1]) is not None
-            assert cluster.time.now - began < STEP_S + 1
-        for id in IDS:
-            assert db.save({"Type": "DELETE", "Id": id})[0]["Deleted"]
-            cluster.wait(0.7)
+    with slow_links(4 * STEP_S):
+        cluster.nodes[1].restart()
+        run_until_reachable(cluster, "B")
+        began = cluster.time.now
+        assert db.load(IDS[-1]) is not None
+        assert cluster.time.now - began < STEP_S + 1
+    for id in IDS:
+        assert db.save({"Type": "DELETE", "Id": id})[0]["Deleted"]
+        cluster.wait(0.7)
+    assert db.ask("GET", "/stats", shardNumber=0, nodeTag="B")["CountOfDocuments"] == 0
+
+
+def test_a_member_that_returns_with_a_full_disk_does_not_serve(cluster, db):
+    cluster.nodes[1].crash(lost_power=False)
+    cluster.wait(1)
+    write_singly(db)
+    cluster.nodes[1].storage.is_full = True
+    with slow_links(1.5):  # until it has measured its disk
+        cluster.nodes[1].restart()
+        cluster.wait(10 * STEP_S)
+    assert db.load(IDS[-1]) is not None
+    db.store({"things/later": {}})
+
+
+def test_a_member_that_has_not_served_gets_no_requests_when_its_link_is_slow(cluster, db):
+    with slow_links(20 * STEP_S):
+        write_singly(db)
+        cluster.nodes[2].crash(lost_power=False)
+        cluster.nodes[2].restart()
+        cluster.wait(3 * STEP_S)
+        assert db.load(IDS[-1]) is not None
 
 
 def test_a_member_that_is_put_first_has_the_writes_of_the_previous_one(cluster, db):
