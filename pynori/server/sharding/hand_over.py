@@ -31,6 +31,7 @@ async def report(opened: OpenDatabase) -> Report:
         await opened.transactions.catch_up()
         await database.finish_writes()
     links = [link for link in opened.replication.outgoing if link.destination.successor]
+    failures = {link.destination.name: link.failure or link.lasting_failure for link in links}
     vector = database.change_vector  # before the etag, so that it counts nothing beyond that
     return Report(
         instance_id=database.id,
@@ -41,7 +42,7 @@ async def report(opened: OpenDatabase) -> Report:
         vector=vector,
         last_etag=database.last_etag,
         fed={link.destination.name: link.accepted for link in links if link.confirmed_at is not None},
-        feed_failures={link.destination.name: why for link in links if (why := link.failure or link.lasting_failure)},
+        feed_failures={name: failure for name, failure in failures.items() if failure},
         index_failures={index.name: why for index in opened.indexes.all() if (why := index.failure)},
         document_count=database.document_count(),
         size_bytes=database.size_bytes(),
