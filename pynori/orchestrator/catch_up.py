@@ -9,24 +9,29 @@ than one step, it defers to them, and they go on serving until it has caught up.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
+from pynori_core.documents import merge_vectors
+
 from pynori.cluster.model.sharding import Shard
+from pynori.documents.database import Database
 from pynori.errors import DatabaseClosed, PynoriError, ShardMoved
 from pynori.orchestrator.shards import Instance, Network, together
 from pynori.runtime import log
 
 CALL: Final = "send missed writes"
 STEP_S: Final = 3.0  # for which a sibling sends before it responds
-RESPONSE_S_MAX: Final = 5.0  # after which a sibling counts as failed; requests are held back for at most so long
+RESPONSE_S_MAX: Final = 5.0  # after which a sibling counts as failed
+ETAG_MAX: Final = 2**62
 
 
 class CatchUp:
     """One instance's side of catching up, as the one that returns and as its sibling. Belongs to its event loop."""
 
-    def __init__(self, shard: Shard, network: Network) -> None:
+    def __init__(self, database: Database, shard: Shard, network: Network) -> None:
+        self._database = database
         self._network = network
         self._loop = asyncio.get_running_loop()
         self._shard = shard
@@ -34,8 +39,7 @@ class CatchUp:
         self._connection_count: int | None = None  # of its node, as of the last catch-up
         self._task: asyncio.Task[None] | None = None
         self._defers = False  # it has its siblings serve, instead of holding requests back
-        self._has_served = False  # since it last sent all of its writes to an earlier Member
-        self._stands_in_until = 0.0  # by the time of the event loop
+        self._deferring_until: dict[str, float] = {}  # by the node of an earlier Member; times of the event loop
 
     def follow(self, shard: Shard) -> None:
         """Take the present order of the Members."""
@@ -62,59 +66,62 @@ class CatchUp:
         if self._task is not None:
             error = DatabaseClosed if self._defers else ShardMoved
             raise error(f"{self._shard.title} is catching up on node {self._network.node_tag}")
-        self._has_served = True
 
     def look(self) -> None:
         """Begin to catch up if that is due."""
         is_due = self._later_nodes and self._connection_count != self._network.connection_count
         if is_due and self._task is None and self._shard.is_current:
-            self.dismiss()
+            self.forget_reasons()
             self._task = asyncio.create_task(self._run(), name=f"catching up of {self._shard.name}")
 
-    def dismiss(self) -> None:
-        """Take what has happened so far as no reason for a further catch-up."""
+    def forget_reasons(self) -> None:
+        """Let only later connections and changes of the order begin a further catch-up."""
         self._connection_count = self._network.connection_count
 
     async def _run(self) -> None:
-        """End after a step in which requests were held back, since the siblings take writes during the others."""
+        """Catch up. The last step holds requests back, since the siblings take writes while this instance defers."""
         try:
-            while (is_behind := await self._step()) or self._defers:
-                if is_behind and not self._defers:
-                    log.info("sharding", "another instance serves until this one has caught up", db=self._shard.name)
-                self._defers = is_behind
+            while await self._is_behind():
+                log.info("sharding", "another instance serves until this one has caught up", db=self._shard.name)
+                self._defers = True
+                while await self._is_behind():
+                    pass
+                self._defers = False
         finally:
-            self._defers = False
             self._task = None
 
-    async def _step(self) -> bool:
-        """Return whether this instance still lacks writes that a sibling has taken."""
-        return any(await together(map(self._ask, self._later_nodes)))
+    async def _is_behind(self) -> bool:
+        """Have the later Members send for one step, and return whether some of their writes are still missing."""
+        return any(await together(map(self._is_behind_node, self._later_nodes)))
 
-    async def _ask(self, node: str) -> bool:
-        """If the sibling is unavailable, this instance serves as after any failure. One that opens is waited for."""
-        arguments = (self._network.node_tag, self._defers)
-        with suppress(TimeoutError, PynoriError):
+    async def _is_behind_node(self, node: str) -> bool:
+        """A sibling that is unavailable counts as having nothing, so this instance serves as after any failure."""
+        try:
             async with asyncio.timeout(RESPONSE_S_MAX):
-                while True:
-                    with suppress(DatabaseClosed):
-                        return bool(await self._network.send(Instance.of(self._shard, node), CALL, arguments))
-                    await self._network.next_change()
-        return False
+                return await self._ask(Instance.of(self._shard, node))
+        except (TimeoutError, PynoriError) as error:
+            if self._network.is_reachable(node):
+                text = f"node {node} has not said whether it has later writes ({str(error) or 'timeout'})"
+                log.warn("sharding", text, db=self._shard.name)
+            return False
+
+    async def _ask(self, sibling: Instance) -> bool:
+        """Make the call, and again for as long as the sibling is being opened."""
+        database = self._database
+        all_own_writes = f"{database.node_tag}:{ETAG_MAX}-{database.id}"  # also those that are still on their way
+        arguments = (self._network.node_tag, merge_vectors(database.change_vector, all_own_writes), self._defers)
+        while True:
+            with suppress(DatabaseClosed):
+                return bool(await self._network.send(sibling, CALL, arguments))
+            await self._network.next_change()
 
     # ---- its sibling
 
     @property
-    def stands_in(self) -> bool:
-        """Whether an earlier Member defers to this instance."""
-        return self._loop.time() < self._stands_in_until
+    def deferring_nodes(self) -> list[str]:
+        """The nodes of the earlier Members that defer to this instance."""
+        return [node for node, until in self._deferring_until.items() if until > self._loop.time()]
 
-    async def serve(self, is_deferred_to: bool, send: Callable[[float], Awaitable[bool]]) -> bool:
-        """Send for one step, and return whether the caller still lacks writes that this instance has taken.
-
-        send: gets the seconds to wait, and returns whether the caller has everything.
-        """
-        self._stands_in_until = self._loop.time() + RESPONSE_S_MAX if is_deferred_to else 0.0
-        is_sent = await send(STEP_S)
-        if is_sent and not is_deferred_to:
-            self._has_served = False
-        return self._has_served and not is_sent
+    def note_caller(self, node: str, defers: bool) -> None:
+        """An earlier Member has begun a step."""
+        self._deferring_until[node] = self._loop.time() + RESPONSE_S_MAX if defers else 0.0

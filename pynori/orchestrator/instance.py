@@ -69,7 +69,7 @@ class ShardInstance:
         self._locks = Locks()
         self._departures = departures.Departures(database, shards)
         self._succession = Succession(database, shards, self._departures)
-        self.catch_up = CatchUp(shard, shards.network)
+        self.catch_up = CatchUp(database, shard, shards.network)
         self.intents = Intents(database, self._own, self._locks, shards)
         self.copies = Copies(database, self._own, shards)
         self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self._admit_part)
@@ -139,12 +139,15 @@ class ShardInstance:
             raise ShardMoved(
                 f"{self.shard.title} has moved, and lacks the last writes of node {self._succession.awaited}"
             )
-        if self.is_leaving or not (self._succession.is_due or self.catch_up.stands_in):
+        if self.is_leaving or not (self._succession.is_due or self.catch_up.deferring_nodes):
             raise ShardMoved(f"{self.shard.title} is moving to another node")
 
     def check_preferred(self) -> None:
         """Raise an Unavailable unless the nodes give the requests for this shard to this instance now."""
-        if (node := self.shards.preferred_node(self.shard)) != self._own.node:
+        node = self.shards.preferred_node(self.shard)
+        if node != self._own.node and (deferring := self.catch_up.deferring_nodes):
+            node = next((other for other in self.shards.nodes_of(self.shard) if other not in deferring), node)
+        if node != self._own.node:
             raise ShardMoved(f"node {node} serves {self.shard.title}")
         self.catch_up.admit()
 

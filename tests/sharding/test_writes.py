@@ -192,7 +192,8 @@ def test_a_repeated_batch_over_several_shards_gets_its_first_response(db, comman
 def test_a_client_with_an_old_topology_cannot_use_an_instance_that_is_not_preferred(cluster):
     with cluster.database(1, factor=2) as db:
         second = Db(cluster.nodes[1].url, f"{db.name}$0")
-        assert second.send("GET", "/docs", headers={PREFERRED_FIELD: "true"}, id="things/1").status == 503
+        refusal = second.send("GET", "/docs", headers={PREFERRED_FIELD: "true"}, id="things/1")
+        assert refusal.status == 503 and b"node A serves shard 0" in refusal.body
 
         request_id = second.send("GET", "/stats").headers[TICKET_FIELD] + "0" * 32
         batch = {"Commands": [put("things/1", {})]}

@@ -96,14 +96,19 @@ def _count_size(shard: DatabaseShard, key: tuple[bytes, int], writing: asyncio.F
         shard.responses.put(key, writing, ENTRY_SIZE_BYTES + len(writing.result().body))
 
 
+async def void(database: Database, id: RequestId) -> None:
+    """Make sure that no write with a request id of this instance is applied from now on."""
+    if id.is_for(database.id) and id.etag <= database.last_etag:  # otherwise this instance runs on an older copy
+        with suppress(InvalidArgument):  # the id has been used or has expired
+            await database.submit(receipts.voiding(id.name))
+
+
 async def outcome(request: Request) -> Response:
     """Tell whether the batch with a request id is stored. One that is reported as not stored is never applied."""
     database = request.open_database().database
     text = request.required(QUERY_KEY)
     id = RequestId.parse(text)
-    if id.is_for(database.id) and id.etag <= database.last_etag:  # otherwise this instance runs on an older copy
-        with suppress(InvalidArgument):  # the id has been used or has expired
-            await database.submit(receipts.voiding(id.name))
+    await void(database, id)
     with closing(database.snapshot()) as snapshot:
         receipt = receipts.find(snapshot, id.name)
     if receipt is not None:

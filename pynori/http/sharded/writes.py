@@ -19,14 +19,14 @@ from pynori_core.documents import id_bucket
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.numbers import ID_PREFIX
-from pynori.documents.receipts import RequestId, voiding
+from pynori.documents.receipts import RequestId
 from pynori.documents.wire import QUERY_KEY, UNKNOWN
 from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError, Unavailable
 from pynori.http.batch.command_list import parse
 from pynori.http.batch.commands import PatchMany
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Reply, Response, encode_json, json_response, settle
-from pynori.http.handlers import operations
+from pynori.http.handlers import operations, request_ids
 from pynori.http.sharded.forwarding import run_here, shard_request
 from pynori.http.sharded.orchestrator import Orchestrator, Rule
 from pynori.http.sharded.rules import ANY_SHARD, HERE, Rules, by_id, own
@@ -110,8 +110,7 @@ def _with_request_id(orchestrator: Orchestrator) -> Reply:
 
 async def _only_repeat(opened: OpenDatabase, request: Request) -> Answer:
     """Have an instance that does not serve repeat its response, or say that the request id has expired."""
-    with suppress(InvalidArgument):  # the id has been used or has expired
-        await opened.database.submit(voiding(RequestId.parse(request.text(QUERY_KEY)).name))
+    await request_ids.void(opened.database, RequestId.parse(request.text(QUERY_KEY)))
     return await settle(run_here(opened, shard_request(request)))
 
 

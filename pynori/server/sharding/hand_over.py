@@ -6,12 +6,14 @@ import asyncio
 import shutil
 from contextlib import suppress
 
-from pynori_core.documents import EMPTY_FRAME, add_frame
+from pynori_core.documents import EMPTY_FRAME, add_frame, merge_vectors
 
 from pynori.cluster.model.sharding import ORIGINAL, ShardMap, State
 from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
 from pynori.errors import DiskFull, OperationFailed, WrongShard, with_our_errors
 from pynori.indexes.shard_loads import RULE
+from pynori.orchestrator.catch_up import STEP_S
 from pynori.orchestrator.resharding import Report
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.shard_feeds import feeds, successors
@@ -51,16 +53,27 @@ async def report(opened: OpenDatabase) -> Report:
     )
 
 
-async def send_missed_writes(opened: OpenDatabase, node: str, is_deferred_to: bool) -> bool:
-    """Send to the instance on a node that has returned. See `CatchUp.serve`."""
-
-    async def send(wait_s: float) -> bool:
-        with suppress(DiskFull):  # it refuses all writes then
-            await opened.database.finish_writes()
-        return await opened.replication.send_up_to(node, opened.database.last_etag, wait_s)
-
+async def send_missed_writes(opened: OpenDatabase, node: str, vector: str, defers: bool) -> bool:
+    """Send to an earlier Member for one step of its `CatchUp`. Return whether it still lacks writes afterwards."""
+    database, replication = opened.database, opened.replication
     assert opened.shard.instance is not None
-    return await opened.shard.instance.catch_up.serve(is_deferred_to, send)
+    opened.shard.instance.catch_up.note_caller(node, defers)
+    with suppress(DiskFull):  # it refuses all writes then
+        await database.finish_writes()
+    last_etag = database.last_etag
+    known = merge_vectors(vector, opened.transactions.applied_vector)  # each instance gets those from the cluster
+    if not await asyncio.to_thread(_has_other_versions, database, replication.accepted_etags().get(node, 0), known):
+        return False
+    return not await replication.send_up_to(node, last_etag, STEP_S)
+
+
+def _has_other_versions(database: Database, etag: int, vector: str) -> bool:
+    """Return whether an instance has an item after an etag that a change vector does not count. Blocks."""
+    while True:
+        outgoing = database.outgoing(etag, vector, HEADS_PER_STEP, 1)
+        if outgoing.items or outgoing.ended:
+            return bool(outgoing.items)
+        etag = outgoing.last_etag
 
 
 async def index_output(opened: OpenDatabase) -> list[str]:
@@ -85,7 +98,7 @@ async def adopt_vector(opened: OpenDatabase, vector: str) -> None:
         batch = database.batch()
         with_our_errors(add_frame)(batch, EMPTY_FRAME, vector)
         await database.apply_batch(batch)
-        instance.catch_up.dismiss()  # it has all writes of the other instances
+        instance.catch_up.forget_reasons()  # it has all writes of the other instances
 
 
 async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:

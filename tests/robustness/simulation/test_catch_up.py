@@ -6,10 +6,12 @@ from unittest import mock
 import pytest
 
 from pynori import limits
+from pynori.documents import receipts
 from pynori.orchestrator.catch_up import STEP_S
 from pynori.replication.outgoing import OutgoingLink
 from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster
 from tests.robustness.simulation.test_standby import create
+from tests.sharding.databases import put
 
 IDS = [f"things/{number}" for number in range(30)]
 
@@ -102,13 +104,65 @@ def test_a_member_that_returns_with_a_full_disk_does_not_serve(cluster, db):
     db.store({"things/later": {}})
 
 
-def test_a_member_that_has_not_served_gets_no_requests_when_its_link_is_slow(cluster, db):
-    with slow_links(20 * STEP_S):
-        write_singly(db)
-        cluster.nodes[2].crash(lost_power=False)
-        cluster.nodes[2].restart()
-        cluster.wait(3 * STEP_S)
+def test_a_stand_in_that_has_restarted_still_serves(cluster, db):
+    cluster.nodes[1].crash(lost_power=False)
+    cluster.wait(1)
+    write_singly(db)
+    cluster.nodes[2].crash(lost_power=False)
+    cluster.nodes[2].restart()
+    cluster.wait(10)
+    with slow_links(4 * STEP_S):
+        cluster.nodes[1].restart()
+        cluster.wait(2 * STEP_S)
         assert db.load(IDS[-1]) is not None
+
+
+def test_a_stand_in_takes_request_ids(cluster, db):
+    cluster.nodes[1].crash(lost_power=False)
+    cluster.wait(1)
+    write_singly(db)
+    with slow_links(4 * STEP_S):
+        cluster.nodes[1].restart()
+        cluster.wait(2 * STEP_S)
+        stand_in = cluster.nodes[2].find(f"{NAME}$0").database
+        request_id = receipts.ticket(stand_in.node_tag, stand_in.id, stand_in.last_etag) + "0" * 32
+        SimulatedDb(cluster, 2).ask("POST", "/bulk_docs", {"Commands": [put("later/1", {})]}, requestId=request_id)
+        assert db.load("later/1") is not None
+
+
+def test_a_member_that_is_ahead_does_not_defer_to_one_that_lags(cluster, db):
+    db.ask("GET", "/stats", shardNumber=0, nodeTag="C")
+    db.save(put("agreed/1", {}), TransactionMode="ClusterWide")
+    with slow_links(3 * STEP_S):
+        db.store({"earlier/1": {}})
+        db.save(put("agreed/2", {}), TransactionMode="ClusterWide")
+        cluster.wait(3.2 * STEP_S)
+        write_singly(db)
+        cluster.nodes[1].server.state.driver.transport.accepted_count += 1
+        for _ in range(10):
+            assert db.load(IDS[-1]) is not None
+            cluster.wait(0.5)
+
+
+def test_one_of_three_members_goes_on_deferring_when_another_has_caught_up(tmp_path):
+    plain = OutgoingLink._read
+
+    async def read(link, *arguments):
+        await asyncio.sleep(10 * STEP_S if link.destination.name == "B" else 0)
+        await plain(link, *arguments)
+
+    with simulated_cluster(tmp_path, 5) as cluster:
+        db, _ = create(cluster, "BCA")
+        db.ask("POST", "/admin/cluster/observer/suspend", value="true")
+        for node in cluster.nodes[1:3]:
+            node.crash(lost_power=False)
+        cluster.wait(1)
+        write_singly(db)
+        with mock.patch.object(OutgoingLink, "_read", read):
+            for node in cluster.nodes[1:3]:
+                node.restart()
+                cluster.wait(3 * STEP_S)
+            assert db.load(IDS[-1]) is not None
 
 
 def test_a_member_that_is_put_first_has_the_writes_of_the_previous_one(cluster, db):
