@@ -106,10 +106,11 @@ class CatchUp:
             return False
 
     async def _ask(self, sibling: Instance) -> bool:
-        """Make the call, and again for as long as the sibling is being opened."""
+        """Make the call, and again for as long as the sibling is being opened or has an older topology."""
         database = self._database
         all_own_writes = f"{database.node_tag}:{ETAG_MAX}-{database.id}"  # also those that are still on their way
-        arguments = (self._network.node_tag, merge_vectors(database.change_vector, all_own_writes), self._defers)
+        vector = merge_vectors(database.change_vector, all_own_writes)
+        arguments = (self._network.node_tag, self._shard.stamp, vector, self._defers)
         while True:
             with suppress(DatabaseClosed):
                 return bool(await self._network.send(sibling, CALL, arguments))

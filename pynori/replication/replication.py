@@ -213,7 +213,7 @@ class Replication:
         return [tag for tag in behind if tag in self._holders]
 
     async def send_up_to(self, tag: str, etag: int, wait_s: float) -> bool:
-        """Link to another instance now, and return whether it gets an etag in time. A paused link owes it nothing."""
+        """Link to another instance now, and return whether it gets an etag in time."""
         for link in self.outgoing:
             if link.destination.is_internal and link.destination.name == tag:
                 link.hurry()
@@ -221,7 +221,7 @@ class Replication:
         self._progress.add(changed)
         try:
             async with asyncio.timeout(wait_s):
-                while tag in self.holders_behind(etag):
+                while self.accepted_etags().get(tag, etag) < etag:
                     changed.clear()
                     await changed.wait()
         except TimeoutError:

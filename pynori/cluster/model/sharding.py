@@ -72,6 +72,11 @@ class Shard:
         return members
 
     @property
+    def stamp(self) -> int:
+        """The raft index of the last change of its topology."""
+        return int(self.topology["Stamp"]["Index"])
+
+    @property
     def is_current(self) -> bool:
         """Whether the map leads to it."""
         return self.state in (State.SERVING, State.FENCED)
@@ -173,7 +178,7 @@ class ShardMap:
     @property
     def topology_index(self) -> int:
         """The raft index of the last change of the nodes that serve the database."""
-        return max((int(shard.topology["Stamp"]["Index"]) for shard in self.shards), default=0)
+        return max((shard.stamp for shard in self.shards), default=0)
 
     def shards_with(self, buckets: Buckets) -> list[Shard]:
         """Return the shards that hold any of some buckets."""

@@ -71,8 +71,11 @@ class ShardCalls:
         return opened
 
     def serve_peer(self, name: str, addressed: Sequence[Any], input: Items | None) -> Any:
-        """Run a call that another node has sent. `addressed` has the name and id of the group, and the arguments."""
-        group_name, group_id, arguments = addressed
+        """Run a call that another node has sent.
+
+        addressed: the name and id of the group, the stamp of its topology as the caller knows it, and the arguments.
+        """
+        group_name, group_id, stamp, arguments = addressed
         if name in self._node_handlers:
             return self._node_handlers[name](group_name, group_id, input, *arguments)
         if name not in self._handlers:
@@ -80,13 +83,16 @@ class ShardCalls:
             raise DatabaseClosed(f"this server does not take the call '{name[:40]}' yet")
         handler, needs, takes_input = self._handlers[name]
         opened = self.find(group_name, group_id, needs)
+        instance = opened.shard.instance
+        if needs is Needs.SERVING and instance is not None and stamp not in (None, instance.shard.stamp):
+            instance.check_preferred()  # one of the two nodes may have yet to hear of a new order of the Members
         return handler(opened, input, *arguments) if takes_input else handler(opened, *arguments)
 
     async def serve_here(
         self, group_name: str, group_id: str, name: str, arguments: Sequence[Any], input: Items | None
     ) -> Any:
         """Run a call of this node."""
-        result = self.serve_peer(name, (group_name, group_id, _as_sent(arguments)), input)
+        result = self.serve_peer(name, (group_name, group_id, None, _as_sent(arguments)), input)
         if inspect.isawaitable(result):
             result = await result
         if type(result) is Streamed:

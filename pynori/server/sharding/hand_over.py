@@ -11,7 +11,7 @@ from pynori_core.documents import EMPTY_FRAME, add_frame, merge_vectors
 from pynori.cluster.model.sharding import ORIGINAL, ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.errors import DiskFull, OperationFailed, WrongShard, with_our_errors
+from pynori.errors import DatabaseClosed, DiskFull, OperationFailed, WrongShard, with_our_errors
 from pynori.indexes.shard_loads import RULE
 from pynori.orchestrator.catch_up import STEP_S
 from pynori.orchestrator.resharding import Report
@@ -53,10 +53,12 @@ async def report(opened: OpenDatabase) -> Report:
     )
 
 
-async def send_missed_writes(opened: OpenDatabase, node: str, vector: str, defers: bool) -> bool:
+async def send_missed_writes(opened: OpenDatabase, node: str, stamp: int, vector: str, defers: bool) -> bool:
     """Send to an earlier Member for one step of its `CatchUp`. Return whether it still lacks writes afterwards."""
     database, replication = opened.database, opened.replication
     assert opened.shard.instance is not None
+    if opened.shard.instance.shard.stamp < stamp:  # it may still take itself to be the first
+        raise DatabaseClosed(f"'{opened.name}' has yet to follow its topology")
     opened.shard.instance.catch_up.note_caller(node, defers)
     with suppress(DiskFull):  # it refuses all writes then
         await database.finish_writes()

@@ -67,7 +67,9 @@ class ShardNetwork:
     ) -> Awaitable[Any]:
         if instance.node == self._state.node_tag:
             return self._serve(instance.name, instance.group_id, name, arguments, input)
-        addressed = (instance.name, instance.group_id, arguments)
+        record = self._state.tables["records"].get(instance.name.lower())
+        stamp = None if record is None else record["Topology"]["Stamp"]["Index"]
+        addressed = (instance.name, instance.group_id, stamp, arguments)
         if (peer := self._peers.get(instance.node)) is not None:
             return peer.call(name, addressed, input)
         return self._dial_and_call(instance.node, name, addressed, input)

@@ -171,3 +171,21 @@ def test_a_member_that_is_put_first_has_the_writes_of_the_previous_one(cluster, 
         order = {"MembersOrder": ["C", "B"], "Fixed": False}
         db.ask("POST", "/admin/databases/reorder", order, name=f"{NAME}$0")
         assert db.load(IDS[-1]) is not None
+
+
+def test_a_member_that_hears_late_that_it_is_first_does_not_serve_before(cluster, db):
+    shard = cluster.nodes[2].find(f"{NAME}$0").shard.instance
+    with slow_links(2), mock.patch.object(shard, "follow") as follow:
+        write_singly(db)
+        db.ask("POST", "/admin/databases/reorder", {"MembersOrder": ["C", "B"], "Fixed": False}, name=f"{NAME}$0")
+        cluster.time.after(1, lambda: type(shard).follow(shard, *follow.call_args.args))
+        assert db.load(IDS[-1]) is not None
+
+
+def test_a_member_that_is_put_first_defers_while_replication_is_paused(cluster, db):
+    SimulatedDb(cluster, 1).ask("POST", "/admin/replication/pause", shardNumber=0)
+    write_singly(db)
+    db.ask("POST", "/admin/databases/reorder", {"MembersOrder": ["C", "B"], "Fixed": False}, name=f"{NAME}$0")
+    cluster.wait(10 * STEP_S)
+    assert cluster.nodes[2].find(f"{NAME}$0").database.document_count() == 0
+    assert db.load(IDS[-1]) is not None
