@@ -2,19 +2,21 @@
 
 All nodes prefer the first Member that they can reach, so they go back to it in the moment in which they reach it again.
 A later Member has served until then. The instance therefore holds requests back until the later Members have sent what
-they have: when it opens, when a node connects to its own, and when it moves forward in the order. If that takes longer
-than one step, it defers to them, and they go on serving until it has caught up.
+they have: when it opens, when a node connects to its own, when it moves forward in the order, and when it begins to
+stand in for another. If that takes longer than one step, it defers to them, and they serve until it has caught up.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 
 from pynori_core.documents import merge_vectors
 
+from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.errors import DatabaseClosed, PynoriError, ShardMoved
@@ -24,6 +26,9 @@ from pynori.runtime import log
 CALL: Final = "send missed writes"
 STEP_S: Final = 3.0  # for which a sibling sends before it responds
 RESPONSE_S_MAX: Final = 5.0  # after which a sibling counts as failed
+IDLE_S: Final = 1.0  # after so long without a request, a later Member that gets one has to catch up first
+STAND_IN_S: Final = 10.0  # for which a later Member counts as serving after a request
+RETURN_S: Final = limits.PEER_RETRY_MS_MAX / 1_000 + 0.5  # within which all nodes notice that one is back
 ETAG_MAX: Final = 2**62
 
 
@@ -40,14 +45,21 @@ class CatchUp:
         self._task: asyncio.Task[None] | None = None
         self._defers = False  # it has its siblings serve, instead of holding requests back
         self._deferring_until: dict[str, float] = {}  # by the node of an earlier Member; times of the event loop
+        self._asked_at = -math.inf  # when it last got a request as a later Member
+        self._yields_until = 0.0
 
     def follow(self, shard: Shard) -> None:
         """Take the present order of the Members."""
         earlier_nodes = set(self._shard.members).difference(self._later_nodes)
+        was_first = self._is_first
         self._shard = shard
         self._later_nodes = self._nodes_behind(shard)
-        if not earlier_nodes.isdisjoint(self._later_nodes):
+        if not earlier_nodes.isdisjoint(self._later_nodes) or (self._is_first and not was_first):
             self._connection_count = None
+
+    @property
+    def _is_first(self) -> bool:
+        return self._shard.members[0] == self._network.node_tag
 
     def _nodes_behind(self, shard: Shard) -> Sequence[str]:
         members, own_tag = shard.members, self._network.node_tag
@@ -62,6 +74,8 @@ class CatchUp:
 
     def admit(self) -> None:
         """Raise ShardMoved if a new request has to wait, or DatabaseClosed if it has to go to the next instance."""
+        if not self._is_first:
+            self._admit_as_stand_in()
         self.look()
         if self._task is not None:
             error = DatabaseClosed if self._defers else ShardMoved
@@ -118,11 +132,21 @@ class CatchUp:
 
     # ---- its sibling
 
+    def _admit_as_stand_in(self) -> None:
+        now = self._loop.time()
+        if now - self._asked_at > IDLE_S:  # an earlier Member has failed, and a later one may have more of its writes
+            self._connection_count = None
+        self._asked_at = now
+        if now < self._yields_until:
+            raise ShardMoved(f"{self._shard.title} goes back to an instance that has returned")
+
     @property
     def deferring_nodes(self) -> list[str]:
         """The nodes of the earlier Members that defer to this instance."""
         return [node for node, until in self._deferring_until.items() if until > self._loop.time()]
 
     def note_caller(self, node: str, defers: bool) -> None:
-        """An earlier Member has begun a step."""
-        self._deferring_until[node] = self._loop.time() + RESPONSE_S_MAX if defers else 0.0
+        """An earlier Member begins or ends a step. Unless it defers, the nodes that still come here wait for it."""
+        now = self._loop.time()
+        self._deferring_until[node] = now + RESPONSE_S_MAX if defers else 0.0
+        self._yields_until = now + RETURN_S if not defers and now - self._asked_at < STAND_IN_S else 0.0

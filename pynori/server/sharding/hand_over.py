@@ -59,14 +59,18 @@ async def send_missed_writes(opened: OpenDatabase, node: str, stamp: int, vector
     assert opened.shard.instance is not None
     if opened.shard.instance.shard.stamp < stamp:  # it may still take itself to be the first
         raise DatabaseClosed(f"'{opened.name}' has yet to follow its topology")
-    opened.shard.instance.catch_up.note_caller(node, defers)
+    catch_up = opened.shard.instance.catch_up
+    catch_up.note_caller(node, defers)
     with suppress(DiskFull):  # it refuses all writes then
         await database.finish_writes()
     last_etag = database.last_etag
     known = merge_vectors(vector, opened.transactions.applied_vector)  # each instance gets those from the cluster
     if not await asyncio.to_thread(_has_other_versions, database, replication.accepted_etags().get(node, 0), known):
         return False
-    return not await replication.send_up_to(node, last_etag, STEP_S)
+    is_sent = await replication.send_up_to(node, last_etag, STEP_S)
+    if is_sent:
+        catch_up.note_caller(node, defers)
+    return not is_sent
 
 
 def _has_other_versions(database: Database, etag: int, vector: str) -> bool:

@@ -189,3 +189,34 @@ def test_a_member_that_is_put_first_defers_while_replication_is_paused(cluster, 
     cluster.wait(10 * STEP_S)
     assert cluster.nodes[2].find(f"{NAME}$0").database.document_count() == 0
     assert db.load(IDS[-1]) is not None
+
+
+def test_the_second_of_three_members_gets_the_writes_of_the_third_before_it_stands_in(cluster):
+    db, _ = create(cluster, "BCA")
+    plain = OutgoingLink._read
+
+    async def read(link, *arguments):
+        await asyncio.sleep(2 if link.destination.name == "C" else 0)
+        await plain(link, *arguments)
+
+    with mock.patch.object(OutgoingLink, "_read", read):
+        write_singly(db)
+        cluster.wait(0.1)
+        cluster.nodes[1].crash(lost_power=False)
+        cluster.wait(0.1)
+        assert db.load(IDS[-1]) is not None
+
+
+def test_a_node_that_notices_a_return_late_does_not_write_to_the_stand_in(cluster, db):
+    cluster.nodes[1].crash(lost_power=False)
+    cluster.wait(1)
+    write_singly(db)
+    network = cluster.leader.sharding.network
+    notices_at = cluster.time.now + 2
+    with mock.patch.object(network, "is_reachable", lambda node: node != "B" or cluster.time.now > notices_at):
+        cluster.nodes[1].restart()
+        cluster.wait(1)
+        assert SimulatedDb(cluster, 2).load(IDS[-1]) is not None
+        with slow_links(1):
+            db.store({"later/1": {}})
+            assert SimulatedDb(cluster, 2).load("later/1") is not None
