@@ -10,8 +10,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from pynori_core.documents import merge_vectors
@@ -26,10 +26,10 @@ from pynori.runtime import log
 CALL: Final = "send missed writes"
 STEP_S: Final = 3.0  # for which a sibling sends before it responds
 RESPONSE_S_MAX: Final = 5.0  # after which a sibling counts as failed
-IDLE_S: Final = 1.0  # after so long without a request, a later Member that gets one has to catch up first
+IDLE_S: Final = 60.0  # after so long without a request, a later Member takes the next one as the sign of a new failure
 STAND_IN_S: Final = 10.0  # for which a later Member counts as serving after a request
 RETURN_S: Final = limits.PEER_RETRY_MS_MAX / 1_000 + 0.5  # within which all nodes notice that one is back
-ETAG_MAX: Final = 2**62
+ETAG_MAX: Final = 2**62  # beyond all that an instance will ever write
 
 
 class CatchUp:
@@ -46,11 +46,12 @@ class CatchUp:
         self._defers = False  # it has its siblings serve, instead of holding requests back
         self._deferring_until: dict[str, float] = {}  # by the node of an earlier Member; times of the event loop
         self._asked_at = -math.inf  # when it last got a request as a later Member
-        self._yields_until = 0.0
+        self._stands_in_beside: list[str] | None = None  # the earlier Members that it could reach then
+        self._refuses_until = -math.inf  # because an earlier Member has returned
 
     def follow(self, shard: Shard) -> None:
         """Take the present order of the Members."""
-        earlier_nodes = set(self._shard.members).difference(self._later_nodes)
+        earlier_nodes = set(self._earlier_nodes)
         was_first = self._is_first
         self._shard = shard
         self._later_nodes = self._nodes_behind(shard)
@@ -60,6 +61,15 @@ class CatchUp:
     @property
     def _is_first(self) -> bool:
         return self._shard.members[0] == self._network.node_tag
+
+    @property
+    def _earlier_nodes(self) -> list[str]:
+        return [node for node in self._shard.members if node not in (self._network.node_tag, *self._later_nodes)]
+
+    @property
+    def defers(self) -> bool:
+        """Whether its siblings serve in its place."""
+        return self._defers
 
     def _nodes_behind(self, shard: Shard) -> Sequence[str]:
         members, own_tag = shard.members, self._network.node_tag
@@ -99,9 +109,10 @@ class CatchUp:
                 log.info("sharding", "another instance serves until this one has caught up", db=self._shard.name)
                 self._defers = True
                 while await self._is_behind():
-                    pass
+                    pass  # each step takes its time
                 self._defers = False
         finally:
+            self._defers = False
             self._task = None
 
     async def _is_behind(self) -> bool:
@@ -133,11 +144,14 @@ class CatchUp:
     # ---- its sibling
 
     def _admit_as_stand_in(self) -> None:
+        """Catch up once for each failure of an earlier Member, since a later one may have more of its writes."""
         now = self._loop.time()
-        if now - self._asked_at > IDLE_S:  # an earlier Member has failed, and a later one may have more of its writes
+        reachable_nodes = list(filter(self._network.is_reachable, self._earlier_nodes))
+        if reachable_nodes != self._stands_in_beside or now - self._asked_at > IDLE_S:
             self._connection_count = None
+        self._stands_in_beside = reachable_nodes
         self._asked_at = now
-        if now < self._yields_until:
+        if now < self._refuses_until:
             raise ShardMoved(f"{self._shard.title} goes back to an instance that has returned")
 
     @property
@@ -145,8 +159,17 @@ class CatchUp:
         """The nodes of the earlier Members that defer to this instance."""
         return [node for node, until in self._deferring_until.items() if until > self._loop.time()]
 
-    def note_caller(self, node: str, defers: bool) -> None:
-        """An earlier Member begins or ends a step. Unless it defers, the nodes that still come here wait for it."""
+    @contextmanager
+    def step_of(self, node: str, defers: bool) -> Iterator[None]:
+        """Cover a step of an earlier Member. Unless that defers, the nodes that still come here have to wait for it."""
         now = self._loop.time()
-        self._deferring_until[node] = now + RESPONSE_S_MAX if defers else 0.0
-        self._yields_until = now + RETURN_S if not defers and now - self._asked_at < STAND_IN_S else 0.0
+        gives_way = not defers and now - self._asked_at < STAND_IN_S
+        self._deferring_until[node] = now + RESPONSE_S_MAX if defers else -math.inf
+        self._refuses_until = now + RESPONSE_S_MAX if gives_way else -math.inf
+        try:
+            yield
+        finally:
+            if gives_way:
+                self._refuses_until = self._loop.time() + RETURN_S
+            if not defers:
+                self._stands_in_beside = None

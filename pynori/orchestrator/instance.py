@@ -142,13 +142,18 @@ class ShardInstance:
         if self.is_leaving or not (self._succession.is_due or self.catch_up.deferring_nodes):
             raise ShardMoved(f"{self.shard.title} is moving to another node")
 
-    def check_preferred(self) -> None:
-        """Raise an Unavailable unless the nodes give the requests for this shard to this instance now."""
+    @property
+    def is_preferred(self) -> bool:
+        """Whether the nodes give the requests for this shard to this instance, as far as it knows."""
         node = self.shards.preferred_node(self.shard)
         if node != self._own.node and (deferring := self.catch_up.deferring_nodes):
             node = next((other for other in self.shards.nodes_of(self.shard) if other not in deferring), node)
-        if node != self._own.node:
-            raise ShardMoved(f"node {node} serves {self.shard.title}")
+        return node == self._own.node and not self.catch_up.defers
+
+    def admit_as_preferred(self) -> None:
+        """Raise ShardMoved unless this instance is the preferred one, and has caught up."""
+        if not self.is_preferred:
+            raise ShardMoved(f"another node than {self._own.node} serves {self.shard.title}")
         self.catch_up.admit()
 
     def _admit_part(self) -> None:

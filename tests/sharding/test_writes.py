@@ -193,7 +193,7 @@ def test_a_client_with_an_old_topology_cannot_use_an_instance_that_is_not_prefer
     with cluster.database(1, factor=2) as db:
         second = Db(cluster.nodes[1].url, f"{db.name}$0")
         refusal = second.send("GET", "/docs", headers={PREFERRED_FIELD: "true"}, id="things/1")
-        assert refusal.status == 503 and b"node A serves shard 0" in refusal.body
+        assert refusal.status == 503 and b"another node than B serves shard 0" in refusal.body
 
         request_id = second.send("GET", "/stats").headers[TICKET_FIELD] + "0" * 32
         batch = {"Commands": [put("things/1", {})]}

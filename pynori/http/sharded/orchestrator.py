@@ -191,7 +191,7 @@ class Rule:
             if self.is_gated and opened is not None and opened.shard.instance is not None:
                 opened.shard.instance.admit()
                 if _PREFERRED in request.fields:
-                    opened.shard.instance.check_preferred()
+                    opened.shard.instance.admit_as_preferred()
             return None
         try:
             reply = self.begin(request, is_repeated=False)

@@ -21,7 +21,7 @@ from pynori.cluster.model.sharding import Shard
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.receipts import RequestId
 from pynori.documents.wire import QUERY_KEY, UNKNOWN
-from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError, Unavailable
+from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError
 from pynori.http.batch.command_list import parse
 from pynori.http.batch.commands import PatchMany
 from pynori.http.core.request import Request
@@ -101,10 +101,9 @@ def _with_request_id(orchestrator: Orchestrator) -> Reply:
     if opened is None:
         return orchestrator.forward(orchestrator.map.shard_of(first_id(request)))
     if (instance := opened.shard.instance) is not None and instance.shard.is_current:
-        try:
-            instance.check_preferred()
-        except Unavailable:
+        if not instance.is_preferred:
             return _only_repeat(opened, request)
+        instance.catch_up.admit()
     return run_here(opened, shard_request(request))
 
 

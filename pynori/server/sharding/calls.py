@@ -85,7 +85,7 @@ class ShardCalls:
         opened = self.find(group_name, group_id, needs)
         instance = opened.shard.instance
         if needs is Needs.SERVING and instance is not None and stamp not in (None, instance.shard.stamp):
-            instance.check_preferred()  # one of the two nodes may have yet to hear of a new order of the Members
+            instance.admit_as_preferred()  # one of the two nodes may have yet to hear of a new order of the Members
         return handler(opened, input, *arguments) if takes_input else handler(opened, *arguments)
 
     async def serve_here(

@@ -8,6 +8,7 @@ from contextlib import suppress
 
 from pynori_core.documents import EMPTY_FRAME, add_frame, merge_vectors
 
+from pynori import limits
 from pynori.cluster.model.sharding import ORIGINAL, ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
@@ -21,6 +22,7 @@ from pynori.server.parts.tenants.size import pages_bytes
 from pynori.server.sharding.renewals import fetch_lost_expiries
 
 HEADS_PER_STEP = 2_000
+LINK_S_MAX = 1.0  # for which a step of a catch-up waits for a link to open
 
 
 async def report(opened: OpenDatabase) -> Report:
@@ -55,28 +57,33 @@ async def report(opened: OpenDatabase) -> Report:
 
 async def send_missed_writes(opened: OpenDatabase, node: str, stamp: int, vector: str, defers: bool) -> bool:
     """Send to an earlier Member for one step of its `CatchUp`. Return whether it still lacks writes afterwards."""
-    database, replication = opened.database, opened.replication
-    assert opened.shard.instance is not None
-    if opened.shard.instance.shard.stamp < stamp:  # it may still take itself to be the first
+    instance = opened.shard.instance
+    assert instance is not None
+    if instance.shard.stamp < stamp:  # it may still take itself to be the first
         raise DatabaseClosed(f"'{opened.name}' has yet to follow its topology")
-    catch_up = opened.shard.instance.catch_up
-    catch_up.note_caller(node, defers)
+    with instance.catch_up.step_of(node, defers):
+        return not await _send_for_a_step(opened, node, vector)
+
+
+async def _send_for_a_step(opened: OpenDatabase, node: str, vector: str) -> bool:
+    """Return whether the instance on a node, which has a change vector, has all versions of this one in the end."""
+    database, replication = opened.database, opened.replication
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + STEP_S
     with suppress(DiskFull):  # it refuses all writes then
         await database.finish_writes()
     last_etag = database.last_etag
+    await replication.send_up_to(node, min(1, last_etag), LINK_S_MAX)  # a new link has yet to learn its position
     known = merge_vectors(vector, opened.transactions.applied_vector)  # each instance gets those from the cluster
     if not await asyncio.to_thread(_has_other_versions, database, replication.accepted_etags().get(node, 0), known):
-        return False
-    is_sent = await replication.send_up_to(node, last_etag, STEP_S)
-    if is_sent:
-        catch_up.note_caller(node, defers)
-    return not is_sent
+        return True
+    return await replication.send_up_to(node, last_etag, deadline - loop.time())
 
 
 def _has_other_versions(database: Database, etag: int, vector: str) -> bool:
     """Return whether an instance has an item after an etag that a change vector does not count. Blocks."""
     while True:
-        outgoing = database.outgoing(etag, vector, HEADS_PER_STEP, 1)
+        outgoing = database.outgoing(etag, vector, limits.REPLICATION_BATCH_ITEMS_MAX, bytes_max=1)
         if outgoing.items or outgoing.ended:
             return bool(outgoing.items)
         etag = outgoing.last_etag

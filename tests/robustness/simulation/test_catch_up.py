@@ -7,7 +7,7 @@ import pytest
 
 from pynori import limits
 from pynori.documents import receipts
-from pynori.orchestrator.catch_up import STEP_S
+from pynori.orchestrator.catch_up import STEP_S, CatchUp
 from pynori.replication.outgoing import OutgoingLink
 from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster
 from tests.robustness.simulation.test_standby import create
@@ -220,3 +220,17 @@ def test_a_node_that_notices_a_return_late_does_not_write_to_the_stand_in(cluste
         with slow_links(1):
             db.store({"later/1": {}})
             assert SimulatedDb(cluster, 2).load("later/1") is not None
+
+
+def test_a_stand_in_catches_up_once_and_not_after_each_pause(cluster):
+    db, _ = create(cluster, "BCA")
+    db.ask("POST", "/admin/cluster/observer/suspend", value="true")
+    cluster.nodes[1].crash(lost_power=False)
+    cluster.wait(1)
+    stand_in = cluster.nodes[2].find(f"{NAME}$0").database
+    with mock.patch.object(CatchUp, "_run", autospec=True, side_effect=CatchUp._run) as run:
+        for number in range(3):
+            request_id = receipts.ticket(stand_in.node_tag, stand_in.id, stand_in.last_etag) + str(number) * 32
+            SimulatedDb(cluster, 2).ask("POST", "/bulk_docs", {"Commands": [put("later/1", {})]}, requestId=request_id)
+            cluster.wait(2)
+    assert run.call_count == 1
