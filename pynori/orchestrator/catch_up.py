@@ -19,13 +19,15 @@ from pynori_core.documents import merge_vectors
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
-from pynori.errors import DatabaseClosed, PynoriError, ShardMoved
+from pynori.errors import DatabaseClosed, NodesNotReachable, PynoriError, ShardMoved
 from pynori.orchestrator.shards import Instance, Network, together
 from pynori.runtime import log
+from pynori.runtime.net.calls import NoResponse
 
 CALL: Final = "send missed writes"
 STEP_S: Final = 3.0  # for which a sibling sends before it responds
 RESPONSE_S_MAX: Final = 5.0  # after which a sibling counts as failed
+CUT_PAUSE_S: Final = 0.25  # between two calls to a sibling that only other nodes reach
 IDLE_S: Final = 60.0  # after so long without a request, a later Member takes the next one as the sign of a new failure
 STAND_IN_S: Final = 10.0  # for which a later Member counts as serving after a request
 RETURN_S: Final = limits.PEER_RETRY_MS_MAX / 1_000 + 0.5  # within which all nodes notice that one is back
@@ -43,6 +45,7 @@ class CatchUp:
         self._later_nodes = self._nodes_behind(shard)
         self._connection_count: int | None = None  # of its node, as of the last catch-up
         self._task: asyncio.Task[None] | None = None
+        self._was_away = True  # it has been opened or has overtaken another Member since its last catch-up
         self._defers = False  # it has its siblings serve, instead of holding requests back
         self._deferring_until: dict[str, float] = {}  # by the node of an earlier Member; times of the event loop
         self._asked_at = -math.inf  # when it last got a request as a later Member
@@ -55,7 +58,9 @@ class CatchUp:
         was_first = self._is_first
         self._shard = shard
         self._later_nodes = self._nodes_behind(shard)
-        if not earlier_nodes.isdisjoint(self._later_nodes) or (self._is_first and not was_first):
+        has_overtaken = not earlier_nodes.isdisjoint(self._later_nodes)
+        self._was_away |= has_overtaken
+        if has_overtaken or (self._is_first and not was_first):
             self._connection_count = None
 
     @property
@@ -93,13 +98,16 @@ class CatchUp:
 
     def look(self) -> None:
         """Begin to catch up if that is due."""
+        self._was_away &= bool(self._later_nodes)
         is_due = self._later_nodes and self._connection_count != self._network.connection_count
         if is_due and self._task is None and self._shard.is_current:
-            self.forget_reasons()
+            self._connection_count = self._network.connection_count
             self._task = asyncio.create_task(self._run(), name=f"catching up of {self._shard.name}")
 
-    def forget_reasons(self) -> None:
-        """Let only later connections and changes of the order begin a further catch-up."""
+    def note_complete(self) -> None:
+        """The instance is known to have all writes of the others."""
+        self._was_away = False
+        self._connection_count = self._network.connection_count
         self._connection_count = self._network.connection_count
 
     async def _run(self) -> None:
@@ -112,6 +120,7 @@ class CatchUp:
                     pass  # each step takes its time
                 self._defers = False
         finally:
+            self._was_away = False
             self._defers = False
             self._task = None
 
@@ -120,11 +129,15 @@ class CatchUp:
         return any(await together(map(self._is_behind_node, self._later_nodes)))
 
     async def _is_behind_node(self, node: str) -> bool:
-        """A sibling that is unavailable counts as having nothing, so this instance serves as after any failure."""
+        """A sibling that has failed counts as having nothing, so this instance serves as after any failure."""
         try:
             async with asyncio.timeout(RESPONSE_S_MAX):
                 return await self._ask(Instance.of(self._shard, node))
         except (TimeoutError, PynoriError) as error:
+            is_silent = isinstance(error, TimeoutError | NodesNotReachable | NoResponse)
+            if is_silent and self._was_away and await self._network.is_reached_by_others(node):
+                await asyncio.sleep(CUT_PAUSE_S)
+                return True  # only the link between the two is cut, and the sibling has been serving
             if self._network.is_reachable(node):
                 text = f"node {node} has not said whether it has later writes ({str(error) or 'timeout'})"
                 log.warn("sharding", text, db=self._shard.name)

@@ -63,6 +63,9 @@ class Network(Protocol):
 
     def is_reachable(self, node: str) -> bool: ...
 
+    async def is_reached_by_others(self, node: str) -> bool:
+        """Return whether some third node says that it can reach a node."""
+
     def send(
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
     ) -> Awaitable[Any]:

@@ -111,7 +111,7 @@ async def adopt_vector(opened: OpenDatabase, vector: str) -> None:
         batch = database.batch()
         with_our_errors(add_frame)(batch, EMPTY_FRAME, vector)
         await database.apply_batch(batch)
-        instance.catch_up.forget_reasons()  # it has all writes of the other instances
+        instance.catch_up.note_complete()
 
 
 async def take_over(opened: OpenDatabase, vector: str, wait_s: float) -> None:

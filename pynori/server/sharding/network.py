@@ -13,7 +13,7 @@ from pynori.cluster.model import topology
 from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import DatabaseDoesNotExist, InvalidArgument, NodesNotReachable, PynoriError, ShardMoved
-from pynori.orchestrator.shards import Instance
+from pynori.orchestrator.shards import Instance, together
 from pynori.runtime.net.calls import Items, Peer
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import only_nodes
@@ -22,6 +22,8 @@ OPERATION: Final = "sharding"  # "shards" is the channel of the key-value servic
 VERSION: Final = 1
 RETRY_S: Final = 0.02  # the longest pause of a request that waits for a shard to move
 AWAY_DIAL_S: Final = 1.0  # for which a node is dialled that the cluster's own channel does not reach
+REACHES_CALL: Final = "reaches"
+WITNESS_S_MAX: Final = 2.0
 
 # Runs a call on this node, from the name and id of a group, the call's name, its arguments and its input stream.
 Serve = Callable[[str, str, str, Sequence[Any], Items | None], Awaitable[Any]]
@@ -61,6 +63,16 @@ class ShardNetwork:
             return True
         known = topology.nodes(self._state.topology).get(node)
         return known is not None and self._state.is_connected(known["id"])
+
+    async def is_reached_by_others(self, node: str) -> bool:
+        async def reaches(witness: str) -> bool:
+            with suppress(TimeoutError, PynoriError):
+                async with asyncio.timeout(WITNESS_S_MAX):
+                    return bool(await self.send(Instance(witness, "", ""), REACHES_CALL, (node,)))
+            return False
+
+        witnesses = [tag for tag in topology.nodes(self._state.topology) if tag not in (node, self.node_tag)]
+        return any(await together(map(reaches, witnesses)))
 
     def send(
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None

@@ -234,3 +234,27 @@ def test_a_stand_in_catches_up_once_and_not_after_each_pause(cluster):
             SimulatedDb(cluster, 2).ask("POST", "/bulk_docs", {"Commands": [put("later/1", {})]}, requestId=request_id)
             cluster.wait(2)
     assert run.call_count == 1
+
+
+def test_a_member_that_returns_behind_a_cut_link_leaves_requests_to_its_sibling(cluster, db):
+    returning, sibling = cluster.nodes[1:]
+    returning.crash(lost_power=False)
+    cluster.wait(1)
+    write_singly(db)
+    cluster.network.cuts.update({(returning.name, sibling.name), (sibling.name, returning.name)})
+    returning.restart()
+    cluster.wait(10 * STEP_S)
+    assert db.save({"Type": "DELETE", "Id": IDS[-1]})[0]["Deleted"]
+
+    sibling.crash(lost_power=False)
+    db.store({"later/1": {}})
+
+
+def test_a_serving_member_goes_on_when_the_link_to_its_sibling_is_cut(cluster, db):
+    first, sibling = cluster.nodes[1:]
+    cluster.network.cuts.update({(first.name, sibling.name), (sibling.name, first.name)})
+    cluster.wait(1.5 * limits.CHANNEL_SILENCE_MS / 1_000)
+    write_singly(db)
+    first.server.state.driver.transport.accepted_count += 1
+    cluster.wait(2 * STEP_S)
+    assert db.load(IDS[-1]) is not None
