@@ -111,8 +111,8 @@ MUTANTS = {
     ),
     "link that broke is not opened again": one(
         "pynori.replication.outgoing",
-        "            await asyncio.sleep(pause_ms / 1_000)\n",
-        "            await asyncio.sleep(pause_ms / 1_000 if not pause_ms > 400 else 1e9)\n",
+        "asyncio.timeout(pause_ms / 1_000):\n",
+        "asyncio.timeout(pause_ms / 1_000 if not pause_ms > 400 else 1e9):\n",
     ),
     "the whole state comes beside what was there": one(
         "pynori.cluster.consensus.state_machine", "            table.clear()\n            table.update(loaded",
