@@ -108,7 +108,6 @@ class CatchUp:
         """The instance is known to have all writes of the others."""
         self._was_away = False
         self._connection_count = self._network.connection_count
-        self._connection_count = self._network.connection_count
 
     async def _run(self) -> None:
         """Catch up. The last step holds requests back, since the siblings take writes while this instance defers."""
