@@ -4,40 +4,45 @@ All nodes prefer the first Member that they can reach, so they go back to it in 
 A later Member has served until then. The instance therefore holds requests back until the later Members have sent what
 they have: when it opens, when a node connects to its own, when it moves forward in the order, and when it begins to
 stand in for another. If that takes longer than one step, it defers to them, and they serve until it has caught up.
+It defers only to a sibling that has itself said that it has other versions.
 """
 
 from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
-from typing import Final
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from typing import Any, Final
 
 from pynori_core.documents import merge_vectors
 
-from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.errors import DatabaseClosed, NodesNotReachable, PynoriError, ShardMoved
 from pynori.orchestrator.shards import Instance, Network, together
+from pynori.orchestrator.stand_in import StandIn
 from pynori.runtime import log
 from pynori.runtime.net.calls import NoResponse
+from pynori.runtime.problems import Problem
 
 CALL: Final = "send missed writes"
 STEP_S: Final = 3.0  # for which a sibling sends before it responds
-RESPONSE_S_MAX: Final = 5.0  # after which a sibling counts as failed
-CUT_PAUSE_S: Final = 0.25  # between two calls to a sibling that only other nodes reach
-IDLE_S: Final = 60.0  # after so long without a request, a later Member takes the next one as the sign of a new failure
-STAND_IN_S: Final = 10.0  # for which a later Member counts as serving after a request
-RETURN_S: Final = limits.PEER_RETRY_MS_MAX / 1_000 + 0.5  # within which all nodes notice that one is back
+RESPONSE_S_MAX: Final = 5.0  # after which a call to a sibling has failed
+PATIENCE_S: Final = 10.0  # for which it goes on deferring to a sibling that no longer responds
+PAUSE_S: Final = 0.25  # between two calls to such a sibling
+NEXT_STEP_S_MAX: Final = 2 * RESPONSE_S_MAX + 1  # a step may ask directly, and then through other nodes
+LASTING_S: Final = 30.0  # after which a deferral is a problem
 ETAG_MAX: Final = 2**62  # beyond all that an instance will ever write
+
+Send = Callable[[Instance, str, Sequence[Any]], Awaitable[Any]]
 
 
 class CatchUp:
-    """One instance's side of catching up, as the one that returns and as its sibling. Belongs to its event loop."""
+    """Whether one instance has the writes of the Members after it. Belongs to its event loop, whose times it keeps."""
 
     def __init__(self, database: Database, shard: Shard, network: Network) -> None:
+        self.stand_in = StandIn(NEXT_STEP_S_MAX)
         self._database = database
         self._network = network
         self._loop = asyncio.get_running_loop()
@@ -45,12 +50,9 @@ class CatchUp:
         self._later_nodes = self._nodes_behind(shard)
         self._connection_count: int | None = None  # of its node, as of the last catch-up
         self._task: asyncio.Task[None] | None = None
-        self._was_away = True  # it has been opened or has overtaken another Member since its last catch-up
-        self._defers = False  # it has its siblings serve, instead of holding requests back
-        self._deferring_until: dict[str, float] = {}  # by the node of an earlier Member; times of the event loop
-        self._asked_at = -math.inf  # when it last got a request as a later Member
-        self._stands_in_beside: list[str] | None = None  # the earlier Members that it could reach then
-        self._refuses_until = -math.inf  # because an earlier Member has returned
+        self._was_away = True  # it has been opened or has overtaken another Member since its last catch-up began
+        self._defers_since: float | None = None
+        self._ahead_at: dict[str, float] = {}  # by node: when a sibling last said that it has other versions
 
     def follow(self, shard: Shard) -> None:
         """Take the present order of the Members."""
@@ -73,19 +75,23 @@ class CatchUp:
 
     @property
     def defers(self) -> bool:
-        """Whether its siblings serve in its place."""
-        return self._defers
+        """Whether its siblings serve in its place. Otherwise it holds requests back while it catches up."""
+        return self._defers_since is not None
 
     def _nodes_behind(self, shard: Shard) -> Sequence[str]:
         members, own_tag = shard.members, self._network.node_tag
         return members[members.index(own_tag) + 1 :] if own_tag in members else ()
 
+    def problems(self) -> list[Problem]:
+        if self._defers_since is None or self._loop.time() - self._defers_since < LASTING_S or not self._ahead_at:
+            return []
+        text = f"this instance serves no requests, because it lacks writes of node {', '.join(sorted(self._ahead_at))}"
+        return [Problem("shard-behind", text, "Check that replication from that node works and is not paused.")]
+
     def close(self) -> None:
         self._later_nodes = ()
         if self._task is not None:
             self._task.cancel()
-
-    # ---- the instance that returns
 
     def admit(self) -> None:
         """Raise ShardMoved if a new request has to wait, or DatabaseClosed if it has to go to the next instance."""
@@ -93,95 +99,83 @@ class CatchUp:
             self._admit_as_stand_in()
         self.look()
         if self._task is not None:
-            error = DatabaseClosed if self._defers else ShardMoved
+            error = DatabaseClosed if self.defers else ShardMoved
             raise error(f"{self._shard.title} is catching up on node {self._network.node_tag}")
+
+    def _admit_as_stand_in(self) -> None:
+        """Catch up once for each failure of an earlier Member, since a later one may have more of its writes."""
+        if self.stand_in.note_request(list(filter(self._network.is_reachable, self._earlier_nodes))):
+            self._connection_count = None
+        if self.stand_in.gives_way:
+            raise ShardMoved(f"{self._shard.title} goes back to an instance that has returned")
 
     def look(self) -> None:
         """Begin to catch up if that is due."""
         self._was_away &= bool(self._later_nodes)
         is_due = self._later_nodes and self._connection_count != self._network.connection_count
         if is_due and self._task is None and self._shard.is_current:
-            self._connection_count = self._network.connection_count
-            self._task = asyncio.create_task(self._run(), name=f"catching up of {self._shard.name}")
+            self._task = asyncio.create_task(self._run(self._was_away), name=f"catching up of {self._shard.name}")
+            self.note_complete()
 
     def note_complete(self) -> None:
-        """The instance is known to have all writes of the others."""
+        """The instance has all writes of the others, or will have them before it serves."""
         self._was_away = False
         self._connection_count = self._network.connection_count
 
-    async def _run(self) -> None:
+    async def _run(self, was_away: bool) -> None:
         """Catch up. The last step holds requests back, since the siblings take writes while this instance defers."""
         try:
-            while await self._is_behind():
+            while await self._is_behind(was_away):
                 log.info("sharding", "another instance serves until this one has caught up", db=self._shard.name)
-                self._defers = True
-                while await self._is_behind():
+                self._defers_since = self._loop.time()
+                while await self._is_behind(was_away=True):
                     pass  # each step takes its time
-                self._defers = False
+                self._defers_since = None
+                was_away = True
         finally:
-            self._was_away = False
-            self._defers = False
+            self._ahead_at.clear()
+            self._defers_since = None
             self._task = None
 
-    async def _is_behind(self) -> bool:
+    async def _is_behind(self, was_away: bool) -> bool:
         """Have the later Members send for one step, and return whether some of their writes are still missing."""
-        return any(await together(map(self._is_behind_node, self._later_nodes)))
+        return any(await together(self._is_behind_node(node, was_away) for node in self._later_nodes))
 
-    async def _is_behind_node(self, node: str) -> bool:
+    async def _is_behind_node(self, node: str, was_away: bool) -> bool:
         """A sibling that has failed counts as having nothing, so this instance serves as after any failure."""
         try:
-            async with asyncio.timeout(RESPONSE_S_MAX):
-                return await self._ask(Instance.of(self._shard, node))
+            is_behind = await self._ask_by_any_way(Instance.of(self._shard, node), was_away)
         except (TimeoutError, PynoriError) as error:
-            is_silent = isinstance(error, TimeoutError | NodesNotReachable | NoResponse)
-            if is_silent and self._was_away and await self._network.is_reached_by_others(node):
-                await asyncio.sleep(CUT_PAUSE_S)
-                return True  # only the link between the two is cut, and the sibling has been serving
-            if self._network.is_reachable(node):
+            if self._loop.time() - self._ahead_at.get(node, -math.inf) < PATIENCE_S:
+                await asyncio.sleep(PAUSE_S)
+                return True
+            if node in self._ahead_at or self._network.is_reachable(node):
                 text = f"node {node} has not said whether it has later writes ({str(error) or 'timeout'})"
                 log.warn("sharding", text, db=self._shard.name)
-            return False
+            is_behind = False
+        if is_behind:
+            self._ahead_at[node] = self._loop.time()
+        else:
+            self._ahead_at.pop(node, None)
+        return is_behind
 
-    async def _ask(self, sibling: Instance) -> bool:
+    async def _ask_by_any_way(self, sibling: Instance, was_away: bool) -> bool:
+        """An instance that has been serving asks only directly: behind a cut link, it has most of the writes."""
+        try:
+            return await self._ask(sibling, self._network.send)
+        except (TimeoutError, NodesNotReachable, NoResponse):
+            if not was_away:
+                raise
+        return await self._ask(sibling, self._network.send_through_others)
+
+    async def _ask(self, sibling: Instance, send: Send) -> bool:
         """Make the call, and again for as long as the sibling is being opened or has an older topology."""
         database = self._database
         all_own_writes = f"{database.node_tag}:{ETAG_MAX}-{database.id}"  # also those that are still on their way
         vector = merge_vectors(database.change_vector, all_own_writes)
-        arguments = (self._network.node_tag, self._shard.stamp, vector, self._defers)
-        while True:
-            with suppress(DatabaseClosed):
-                return bool(await self._network.send(sibling, CALL, arguments))
-            await self._network.next_change()
-
-    # ---- its sibling
-
-    def _admit_as_stand_in(self) -> None:
-        """Catch up once for each failure of an earlier Member, since a later one may have more of its writes."""
-        now = self._loop.time()
-        reachable_nodes = list(filter(self._network.is_reachable, self._earlier_nodes))
-        if reachable_nodes != self._stands_in_beside or now - self._asked_at > IDLE_S:
-            self._connection_count = None
-        self._stands_in_beside = reachable_nodes
-        self._asked_at = now
-        if now < self._refuses_until:
-            raise ShardMoved(f"{self._shard.title} goes back to an instance that has returned")
-
-    @property
-    def deferring_nodes(self) -> list[str]:
-        """The nodes of the earlier Members that defer to this instance."""
-        return [node for node, until in self._deferring_until.items() if until > self._loop.time()]
-
-    @contextmanager
-    def step_of(self, node: str, defers: bool) -> Iterator[None]:
-        """Cover a step of an earlier Member. Unless that defers, the nodes that still come here have to wait for it."""
-        now = self._loop.time()
-        gives_way = not defers and now - self._asked_at < STAND_IN_S
-        self._deferring_until[node] = now + RESPONSE_S_MAX if defers else -math.inf
-        self._refuses_until = now + RESPONSE_S_MAX if gives_way else -math.inf
-        try:
-            yield
-        finally:
-            if gives_way:
-                self._refuses_until = self._loop.time() + RETURN_S
-            if not defers:
-                self._stands_in_beside = None
+        arguments = (self._network.node_tag, self._shard.stamp, vector, self.defers)
+        async with asyncio.timeout(RESPONSE_S_MAX):
+            while True:
+                with suppress(DatabaseClosed):
+                    return bool(await send(sibling, CALL, arguments))
+                await self._network.next_change()

@@ -139,14 +139,14 @@ class ShardInstance:
             raise ShardMoved(
                 f"{self.shard.title} has moved, and lacks the last writes of node {self._succession.awaited}"
             )
-        if self.is_leaving or not (self._succession.is_due or self.catch_up.deferring_nodes):
+        if self.is_leaving or not (self._succession.is_due or self.catch_up.stand_in.deferring_nodes):
             raise ShardMoved(f"{self.shard.title} is moving to another node")
 
     @property
     def is_preferred(self) -> bool:
         """Whether the nodes give the requests for this shard to this instance, as far as it knows."""
         node = self.shards.preferred_node(self.shard)
-        if node != self._own.node and (deferring := self.catch_up.deferring_nodes):
+        if node != self._own.node and (deferring := self.catch_up.stand_in.deferring_nodes):
             node = next((other for other in self.shards.nodes_of(self.shard) if other not in deferring), node)
         return node == self._own.node and not self.catch_up.defers
 
@@ -170,7 +170,7 @@ class ShardInstance:
             await self.coordinator.deliver_old()
 
     def problems(self) -> list[Problem]:
-        return problems_of([*self.intents.stuck(), *self.copies.stuck()])
+        return problems_of([*self.intents.stuck(), *self.copies.stuck()]) + self.catch_up.problems()
 
     async def close(self) -> None:
         self._is_closed = True

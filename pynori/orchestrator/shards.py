@@ -63,13 +63,13 @@ class Network(Protocol):
 
     def is_reachable(self, node: str) -> bool: ...
 
-    async def is_reached_by_others(self, node: str) -> bool:
-        """Return whether some third node says that it can reach a node."""
-
     def send(
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
     ) -> Awaitable[Any]:
         """Send a call. NoResponse means that it may have been carried out; any other Unavailable, that it was not."""
+
+    async def send_through_others(self, instance: Instance, name: str, arguments: Sequence[Any]) -> Any:
+        """Have some third nodes each send a call, and return the first result. Raises if all of them fail."""
 
     async def next_change(self) -> None:
         """Return when the cluster's state has changed, or after a short time."""

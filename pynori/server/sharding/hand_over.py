@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import shutil
 from contextlib import suppress
+from functools import partial
 
-from pynori_core.documents import EMPTY_FRAME, add_frame, merge_vectors
+from pynori_core.documents import EMPTY_FRAME, add_frame, compare_vectors, merge_vectors
 
 from pynori import limits
 from pynori.cluster.model.sharding import ORIGINAL, ShardMap, State
@@ -61,7 +62,7 @@ async def send_missed_writes(opened: OpenDatabase, node: str, stamp: int, vector
     assert instance is not None
     if instance.shard.stamp < stamp:  # it may still take itself to be the first
         raise DatabaseClosed(f"'{opened.name}' has yet to follow its topology")
-    with instance.catch_up.step_of(node, defers):
+    with instance.catch_up.stand_in.step_of(node, defers):
         return not await _send_for_a_step(opened, node, vector)
 
 
@@ -75,18 +76,23 @@ async def _send_for_a_step(opened: OpenDatabase, node: str, vector: str) -> bool
     last_etag = database.last_etag
     await replication.send_up_to(node, min(1, last_etag), LINK_S_MAX)  # a new link has yet to learn its position
     known = merge_vectors(vector, opened.transactions.applied_vector)  # each instance gets those from the cluster
-    if not await asyncio.to_thread(_has_other_versions, database, replication.accepted_etags().get(node, 0), known):
+    if not await _has_other_versions(database, replication.accepted_etags().get(node, 0), known, deadline):
         return True
     return await replication.send_up_to(node, last_etag, deadline - loop.time())
 
 
-def _has_other_versions(database: Database, etag: int, vector: str) -> bool:
-    """Return whether an instance has an item after an etag that a change vector does not count. Blocks."""
-    while True:
-        outgoing = database.outgoing(etag, vector, limits.REPLICATION_BATCH_ITEMS_MAX, bytes_max=1)
+async def _has_other_versions(database: Database, etag: int, vector: str, deadline: float) -> bool:
+    """Return whether an instance has an item after an etag that a change vector does not count.
+
+    If there is no time to look at all items, its own vector decides. That may count versions of other databases.
+    """
+    read = partial(database.outgoing, bytes_max=1)
+    while asyncio.get_running_loop().time() < deadline:
+        outgoing = await asyncio.to_thread(read, etag, vector, limits.REPLICATION_BATCH_ITEMS_MAX)
         if outgoing.items or outgoing.ended:
             return bool(outgoing.items)
         etag = outgoing.last_etag
+    return compare_vectors(database.change_vector, vector) in ("newer", "conflict")
 
 
 async def index_output(opened: OpenDatabase) -> list[str]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
@@ -12,8 +12,15 @@ from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import topology
 from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state import ClusterState
-from pynori.errors import DatabaseDoesNotExist, InvalidArgument, NodesNotReachable, PynoriError, ShardMoved
-from pynori.orchestrator.shards import Instance, together
+from pynori.errors import (
+    DatabaseClosed,
+    DatabaseDoesNotExist,
+    InvalidArgument,
+    NodesNotReachable,
+    PynoriError,
+    ShardMoved,
+)
+from pynori.orchestrator.shards import Instance
 from pynori.runtime.net.calls import Items, Peer
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import only_nodes
@@ -22,8 +29,8 @@ OPERATION: Final = "sharding"  # "shards" is the channel of the key-value servic
 VERSION: Final = 1
 RETRY_S: Final = 0.02  # the longest pause of a request that waits for a shard to move
 AWAY_DIAL_S: Final = 1.0  # for which a node is dialled that the cluster's own channel does not reach
-REACHES_CALL: Final = "reaches"
-WITNESS_S_MAX: Final = 2.0
+RELAY_CALL: Final = "relay"
+RELAYS_MAX: Final = 3  # the nodes that are asked at once to pass a call on
 
 # Runs a call on this node, from the name and id of a group, the call's name, its arguments and its input stream.
 Serve = Callable[[str, str, str, Sequence[Any], Items | None], Awaitable[Any]]
@@ -64,16 +71,6 @@ class ShardNetwork:
         known = topology.nodes(self._state.topology).get(node)
         return known is not None and self._state.is_connected(known["id"])
 
-    async def is_reached_by_others(self, node: str) -> bool:
-        async def reaches(witness: str) -> bool:
-            with suppress(TimeoutError, PynoriError):
-                async with asyncio.timeout(WITNESS_S_MAX):
-                    return bool(await self.send(Instance(witness, "", ""), REACHES_CALL, (node,)))
-            return False
-
-        witnesses = [tag for tag in topology.nodes(self._state.topology) if tag not in (node, self.node_tag)]
-        return any(await together(map(reaches, witnesses)))
-
     def send(
         self, instance: Instance, name: str, arguments: Sequence[Any], input: Items | None = None
     ) -> Awaitable[Any]:
@@ -85,6 +82,22 @@ class ShardNetwork:
         if (peer := self._peers.get(instance.node)) is not None:
             return peer.call(name, addressed, input)
         return self._dial_and_call(instance.node, name, addressed, input)
+
+    async def send_through_others(self, instance: Instance, name: str, arguments: Sequence[Any]) -> Any:
+        async def send_through(relay: str) -> Any:
+            return await self.send(instance._replace(node=relay), RELAY_CALL, (instance.node, name, arguments))
+
+        others = [tag for tag in topology.nodes(self._state.topology) if tag not in (instance.node, self.node_tag)]
+        if not others:
+            raise NodesNotReachable("it does not respond")
+        others.sort(key=self.is_reachable, reverse=True)
+        return await _first_result(map(send_through, others[:RELAYS_MAX]))
+
+    def serve_relay(
+        self, group_name: str, group_id: str, input: Items | None, node: str, name: str, arguments: Sequence[Any]
+    ) -> Awaitable[Any]:
+        """Pass on a call of `send_through_others`."""
+        return self.send(Instance(node, group_name, group_id), name, arguments)
 
     async def next_change(self) -> None:
         with suppress(TimeoutError):
@@ -165,3 +178,20 @@ class ShardNetwork:
         if self._dialling:
             await asyncio.wait(self._dialling.values())
         await asyncio.gather(*(peer.close() for peer in [*self._peers.values(), *self._accepted]))
+
+
+async def _first_result(calls: Iterable[Awaitable[Any]]) -> Any:
+    """Return the result of the first call that succeeds. If all fail, raise the error of one that has got through."""
+    futures = [asyncio.ensure_future(call) for call in calls]
+    errors: list[PynoriError] = []
+    try:
+        for future in asyncio.as_completed(futures):
+            try:
+                return await future
+            except PynoriError as error:
+                errors.append(error)
+        raise max(errors, key=lambda error: isinstance(error, DatabaseClosed))
+    finally:
+        for unfinished in futures:
+            unfinished.cancel()
+        await asyncio.gather(*futures, return_exceptions=True)

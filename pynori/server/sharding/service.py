@@ -41,7 +41,7 @@ from pynori.server.sharding import (
 )
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
-from pynori.server.sharding.network import REACHES_CALL, ShardNetwork
+from pynori.server.sharding.network import RELAY_CALL, ShardNetwork
 
 LOOK_S: Final = 0.25
 # For which a retired instance stays at least. Clients may still ask it for the outcome of a write.
@@ -64,7 +64,7 @@ class ShardingService(Service):
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
         self.calls.register_for_node(room.CALL, lambda *addressed: databases.has_room)
         self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer)
-        self.calls.register_for_node(REACHES_CALL, lambda name, id, input, node: self.network.is_reachable(node))
+        self.calls.register_for_node(RELAY_CALL, self.network.serve_relay)
         self.deliveries = subscription_deliveries.Deliveries(state, self.network)
         self.calls.register_for_node(subscription_deliveries.CALL, self.deliveries.serve)
         self.changes = ShardChanges(databases, state, self.network, clock, rand)

@@ -7,8 +7,10 @@ import pytest
 
 from pynori import limits
 from pynori.documents import receipts
-from pynori.orchestrator.catch_up import STEP_S, CatchUp
+from pynori.errors import DatabaseClosed
+from pynori.orchestrator.catch_up import LASTING_S, PATIENCE_S, STEP_S, CatchUp
 from pynori.replication.outgoing import OutgoingLink
+from pynori.server.sharding import hand_over
 from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster
 from tests.robustness.simulation.test_standby import create
 from tests.sharding.databases import put
@@ -37,6 +39,19 @@ def write_singly(db):
 
 def run_until_reachable(cluster, tag):
     cluster.time.run(cluster.time.now + 60, lambda: tag not in cluster.leader.state.away())
+
+
+def cut_link(cluster, one, other):
+    cluster.network.cuts.update({(one.name, other.name), (other.name, one.name)})
+
+
+def return_behind_a_cut_link(cluster, db):
+    returning, sibling = cluster.nodes[1:]
+    returning.crash(lost_power=False)
+    cluster.wait(1)
+    write_singly(db)
+    cut_link(cluster, returning, sibling)
+    returning.restart()
 
 
 def slow_links(pause_s):
@@ -238,23 +253,60 @@ def test_a_stand_in_catches_up_once_and_not_after_each_pause(cluster):
 
 def test_a_member_that_returns_behind_a_cut_link_leaves_requests_to_its_sibling(cluster, db):
     returning, sibling = cluster.nodes[1:]
-    returning.crash(lost_power=False)
-    cluster.wait(1)
-    write_singly(db)
-    cluster.network.cuts.update({(returning.name, sibling.name), (sibling.name, returning.name)})
-    returning.restart()
-    cluster.wait(10 * STEP_S)
+    return_behind_a_cut_link(cluster, db)
+    cluster.wait(LASTING_S + 5 * STEP_S)
     assert db.save({"Type": "DELETE", "Id": IDS[-1]})[0]["Deleted"]
+    instance = returning.find(f"{NAME}$0").shard.instance
+    assert [(problem.key, "node C" in problem.text) for problem in instance.problems()] == [("shard-behind", True)]
 
     sibling.crash(lost_power=False)
     db.store({"later/1": {}})
+    assert instance.problems() == []
+
+
+def test_a_member_goes_on_deferring_while_its_sibling_restarts(cluster, db):
+    return_behind_a_cut_link(cluster, db)
+    cluster.wait(5 * STEP_S)
+    cluster.nodes[2].crash(lost_power=False)
+    cluster.wait(PATIENCE_S / 2)
+    cluster.nodes[2].restart()
+    cluster.wait(2 * PATIENCE_S)
+    assert db.load(IDS[-1]) is not None
+
+
+@pytest.mark.parametrize("fault", ["hangs", "is being opened"])
+def test_a_member_does_not_defer_to_a_sibling_that_cannot_serve(cluster, db, fault):
+    async def send_for_a_step(*arguments):
+        if fault == "hangs":
+            await asyncio.sleep(100 * STEP_S)
+        raise DatabaseClosed("it is being opened")
+
+    write_singly(db)
+    with mock.patch.object(hand_over, "_send_for_a_step", send_for_a_step):
+        cluster.nodes[1].crash(lost_power=False)
+        cluster.nodes[1].restart()
+        cluster.wait(5 * STEP_S)
+        assert SimulatedDb(cluster, 1).load(IDS[-1]) is not None
+        assert cluster.nodes[1].find(f"{NAME}$0").shard.instance.is_preferred
 
 
 def test_a_serving_member_goes_on_when_the_link_to_its_sibling_is_cut(cluster, db):
     first, sibling = cluster.nodes[1:]
-    cluster.network.cuts.update({(first.name, sibling.name), (sibling.name, first.name)})
+    cut_link(cluster, first, sibling)
     cluster.wait(1.5 * limits.CHANNEL_SILENCE_MS / 1_000)
     write_singly(db)
     first.server.state.driver.transport.accepted_count += 1
     cluster.wait(2 * STEP_S)
     assert db.load(IDS[-1]) is not None
+
+    first.crash(lost_power=False)
+    first.restart()
+    cluster.wait(5 * STEP_S)
+    assert db.load(IDS[-1]) is not None
+
+
+def test_vectors_decide_if_there_is_no_time_to_look_at_all_items(cluster, db):
+    write_singly(db)
+    database = cluster.nodes[1].find(f"{NAME}$0").database
+    assert cluster.run(hand_over._has_other_versions(database, 0, "", deadline=0))
+    assert not cluster.run(hand_over._has_other_versions(database, 0, database.change_vector, deadline=0))

@@ -1,0 +1,61 @@
+"""A later Member's side of serving in place of an earlier one, and of giving way when that returns (`catch_up.py`)."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Final
+
+from pynori import limits
+
+IDLE_S: Final = 60.0  # after so long without a request, the next one is taken as the sign of a new failure
+SERVING_S: Final = 10.0  # for which it counts as serving after a request
+RETURN_S: Final = limits.PEER_RETRY_MS_MAX / 1_000 + 0.5  # within which all nodes notice that one is back
+
+
+class StandIn:
+    """What an instance knows of the Members before it. Belongs to its event loop, whose times it keeps."""
+
+    def __init__(self, next_step_s_max: float) -> None:
+        """next_step_s_max: the longest time from one step of a Member that catches up to its next."""
+        self._next_step_s_max = next_step_s_max
+        self._loop = asyncio.get_running_loop()
+        self._deferring_until: dict[str, float] = {}  # by the node of an earlier Member
+        self._asked_at = -math.inf  # when it last got a request
+        self._reachable_nodes: list[str] | None = None  # of the earlier Members, at that time
+        self._gives_way_until = -math.inf
+
+    def note_request(self, reachable_nodes: list[str]) -> bool:
+        """Take the earlier Members that can be reached, and return whether the request is due to a new failure."""
+        now = self._loop.time()
+        is_new = reachable_nodes != self._reachable_nodes or now - self._asked_at > IDLE_S
+        self._reachable_nodes = reachable_nodes
+        self._asked_at = now
+        return is_new
+
+    @property
+    def gives_way(self) -> bool:
+        """Whether an earlier Member has returned, which some nodes may have yet to notice."""
+        return self._loop.time() < self._gives_way_until
+
+    @property
+    def deferring_nodes(self) -> list[str]:
+        """The nodes of the earlier Members that defer to this instance."""
+        return [node for node, until in self._deferring_until.items() if until > self._loop.time()]
+
+    @contextmanager
+    def step_of(self, node: str, defers: bool) -> Iterator[None]:
+        """Cover a step of an earlier Member. Unless that defers, the nodes that still come here have to wait for it."""
+        now = self._loop.time()
+        gives_way = not defers and now - self._asked_at < SERVING_S
+        self._deferring_until[node] = now + self._next_step_s_max if defers else -math.inf
+        self._gives_way_until = now + self._next_step_s_max if gives_way else -math.inf
+        try:
+            yield
+        finally:
+            if gives_way:
+                self._gives_way_until = self._loop.time() + RETURN_S
+            if not defers:
+                self._reachable_nodes = None
