@@ -146,7 +146,9 @@ async def _serve(loaded: Loaded) -> None:
                 await stopping.wait()
             log.info("serve", "stopping: finishing the requests in progress")
             await asyncio.gather(*(each.drain(settings.shutdown_grace_seconds) for each in (listener, rpc) if each))
+            await server.sharding.drain(settings.shutdown_grace_seconds)
             await send_last_writes(server.databases.open_databases(), server.state, settings.shutdown_grace_seconds)
+            await server.sharding.network.dismiss_callers()
         finally:
             listeners.close()
             listener.close()

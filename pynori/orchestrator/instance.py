@@ -125,6 +125,11 @@ class ShardInstance:
         return self.is_leaving and not self.intents and not self.coordinator.own_part_count
 
     @property
+    def is_writing(self) -> bool:
+        """Whether this instance has taken a batch, or a part of one, that it has yet to write."""
+        return bool(self._work or self.intents or self.coordinator.own_part_count)
+
+    @property
     def is_settled(self) -> bool:
         """Whether this instance has no part in any batch over several shards."""
         return not (self.intents or self.copies or self._work) and self.coordinator.is_settled

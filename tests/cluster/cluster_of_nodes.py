@@ -28,7 +28,8 @@ class Node:
         self.listener: Listener
 
     async def start(self) -> Node:
-        self.server = await Server.start(Settings(data_dir=self.directory, **self.settings), on_demand=True)
+        settings = {"disk_free_warn_percent": 0, "disk_free_refuse_percent": 0} | self.settings  # on any disk
+        self.server = await Server.start(Settings(data_dir=self.directory, **settings), on_demand=True)
         scheme = "https" if self.server.secured else "http"
         self.listener = await listen(self.server, Address(scheme, "127.0.0.1", self.port))
         self.port = self.listener.address.port

@@ -32,7 +32,8 @@ def test_damage_is_told_and_forgotten(tmp_path: Path, caplog: pytest.LogCaptureF
     """A page that rots in the file of an open database degrades the health until it is whole again."""
 
     async def main() -> None:
-        server = await Server.start(Settings(data_dir=tmp_path / "data", scrub_megabytes_per_second=0))
+        settings = Settings(data_dir=tmp_path / "data", scrub_megabytes_per_second=0, disk_free_warn_percent=0)
+        server = await Server.start(settings)
         await filled(server)
         scrubber = Scrubber(server.databases, SystemClock(), RATE)
         server.services.append(scrubber)

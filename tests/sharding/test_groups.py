@@ -240,7 +240,9 @@ def test_streams_and_queries_in_the_url(shop):
     shop.same("GET", "/queries", ignored=OF_ONE_RUN, query=text, start=1, pageSize=3)
     assert shop.same("POST", "/streams/queries", {"Query": text}, OF_ONE_RUN)["Results"]
     assert shop.same("POST", "/queries/page", {"Query": text})["Results"]
-    shop.same("POST", "/queries/page", {"Query": "from Orders group by At select count()"})
+    same_query(shop, "from Orders group by At order by At select count()")
+    page = shop.same("POST", "/queries/page", {"Query": "from Orders group by At order by At select count()"})
+    assert page["IndexedDocuments"] >= 240
     shop.same("POST", "/queries/values", {"Query": "from index Sums where Count > 30 select Company as Value"})
     tables = [database.send("GET", "/streams/queries", query=text, format="csv").body for database in shop]
     assert tables[0] == tables[1] and tables[0].count(b"\n") > 3

@@ -7,6 +7,8 @@ from contextlib import aclosing
 from dataclasses import replace
 from typing import Any, Final
 
+import msgspec
+
 from pynori.documents.shortening import shortened
 from pynori.errors import IndexDoesNotExist
 from pynori.http.core.response import JSON, Answer, Response, json_response
@@ -16,7 +18,7 @@ from pynori.http.handlers.exploring import NEEDS_INDEX
 from pynori.http.handlers.queries import CSV, query_in_body
 from pynori.http.sharded import aggregates, by_query, listings
 from pynori.http.sharded import query_responses as responses
-from pynori.http.sharded.orchestrator import Orchestrator
+from pynori.http.sharded.orchestrator import Orchestrator, read_whole
 from pynori.http.sharded.query_responses import Pieces, Results, open_query, respond
 from pynori.limits import BY_QUERY_BATCH, FREQUENT_VALUES_DOCUMENTS_MAX, QUERY_PIECES_SIZE_BYTES
 from pynori.orchestrator.queries.page import ShardedQuery
@@ -32,7 +34,7 @@ PROGRESS_CALL: Final = "query progress"
 async def page(orchestrator: Orchestrator) -> Answer:
     asked = query_in_body(orchestrator.request)
     if aggregates.handles(orchestrator, asked):
-        return await aggregates.respond(orchestrator, asked)
+        return await _page_of_aggregates(orchestrator, asked)
     query = await _open(orchestrator, asked, PREVIEW_ROWS_MAX)
     if query is None:
         return json_response(NEEDS_INDEX)
@@ -43,6 +45,16 @@ async def page(orchestrator: Orchestrator) -> Answer:
     facts = query.facts
     progress = {} if query.plan.requirements is None else await _progress_of(orchestrator, facts.index_name)
     return json_response({"Results": results, "TotalResults": facts.total, "IsStale": facts.is_stale, **progress})
+
+
+async def _page_of_aggregates(orchestrator: Orchestrator, asked: QueryRequest) -> Response:
+    """The shard that merges the groups knows the progress of only its own index."""
+    response = await read_whole(await aggregates.respond(orchestrator, asked))
+    members = msgspec.json.decode(response.body, type=dict[str, msgspec.Raw])
+    if "IndexedDocuments" not in members:
+        return response
+    progress = await _progress_of(orchestrator, msgspec.json.decode(members["IndexName"]))
+    return Response(200, msgspec.json.encode(members | progress))
 
 
 async def values(orchestrator: Orchestrator) -> Answer:

@@ -129,15 +129,7 @@ class Orchestrator:
 
     async def whole(self, shard: Shard, **changes: Any) -> Response:
         """Return the response of `send` with all of its body."""
-        answer = await self.send(shard, **changes)
-        if isinstance(answer, Response):
-            return answer
-        assert isinstance(answer, StreamResponse), "a connection is not upgraded for a part of a request"
-        try:
-            body = b"".join([chunk async for chunk in as_async(answer.chunks)])
-        finally:
-            await close_chunks(answer.chunks)
-        return Response(answer.status, body, answer.fields, answer.content_type)
+        return await read_whole(await self.send(shard, **changes))
 
     async def json(self, shard: Shard, **changes: Any) -> Any:
         """Return the decoded body of `whole`, or None if it is empty."""
@@ -165,6 +157,18 @@ class Orchestrator:
         if node not in (*shard.members, *shard.topology["Promotables"], *shard.topology["Rehabs"]):
             raise InvalidArgument(f"{shard.title} has no instance on node '{node[:20]}'")
         return await self._send_to(shard_request(self.request), Instance.of(shard, node))
+
+
+async def read_whole(answer: Answer) -> Response:
+    """Return a shard's response with all of its body."""
+    if isinstance(answer, Response):
+        return answer
+    assert isinstance(answer, StreamResponse), "a connection is not upgraded for a part of a request"
+    try:
+        body = b"".join([chunk async for chunk in as_async(answer.chunks)])
+    finally:
+        await close_chunks(answer.chunks)
+    return Response(answer.status, body, answer.fields, answer.content_type)
 
 
 def _writes(inner: Request) -> bool:

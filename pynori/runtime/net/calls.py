@@ -23,7 +23,7 @@ from pynori.limits import CHANNEL_FRAME_SIZE_BYTES_MAX
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.scheduling.tasks import Tasks
 
-CALL, RESULT, STREAM, ERROR, CANCEL = range(1, 6)  # kinds of frames
+CALL, RESULT, STREAM, ERROR, CANCEL, CLOSE = range(1, 7)  # kinds of frames
 NEXT_RESULT: Final = "next result"  # the calls that pull an item of another call's stream
 NEXT_INPUT: Final = "next input"
 
@@ -59,6 +59,8 @@ class Peer:
         self._serve = serve
         self._on_lost = on_lost
         self._last_id = 0
+        self._last_begun_id = 0  # of the other end's calls
+        self._is_dismissed = False  # it begins no further calls of the other end
         self._lost = ""  # why the connection has ended
         self._calls: dict[int, _Call] = {}  # of this end, while they wait for their results
         self._inputs: dict[int, Items] = {}  # that they send
@@ -85,6 +87,11 @@ class Peer:
         self._inputs.pop(id, None)
         self._send(CANCEL, (id,))
 
+    def dismiss(self) -> None:
+        """Begin no further calls, and ask the other end to close. To close here might reset what it has yet to read."""
+        self._is_dismissed = True
+        self._send(CLOSE, (self._last_begun_id,))
+
     async def close(self) -> None:
         self.channel.close()
         self.lose("the server is stopping")
@@ -99,6 +106,8 @@ class Peer:
                 self._begin(id, *content)
             elif kind == CANCEL:
                 self._cancel(id)
+            elif kind == CLOSE:
+                self._note_close(id)
             else:
                 self._end(kind, id, *content)
         except TypeError as error:
@@ -131,9 +140,24 @@ class Peer:
         else:
             call.set_result(value)
 
+    def _note_close(self, last_begun_id: int) -> None:
+        """The other end is stopping. The calls that it has not begun may be sent elsewhere."""
+        for id in [id for id in self._calls if id > last_begun_id]:
+            self._calls.pop(id).set_exception(errors.NodesNotReachable("it is stopping"))
+        self._on_lost(self)
+        self._tasks.start("the end of a channel", self._close_after([*self._calls.values()]))
+
+    async def _close_after(self, calls: list[_Call]) -> None:
+        if calls:
+            await asyncio.wait(calls)
+        self.channel.close()
+
     # ---- calls of the other end
 
     def _begin(self, id: int, name: str, arguments: list[Any], has_input: bool) -> None:
+        if self._is_dismissed:
+            return
+        self._last_begun_id = id
         result: Any
         try:
             if name == NEXT_RESULT:

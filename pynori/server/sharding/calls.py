@@ -38,6 +38,7 @@ class ShardCalls:
     """The handlers of one node. Belongs to one event loop."""
 
     def __init__(self, databases: OpenDatabases) -> None:
+        self.is_stopping = False  # the requests of other nodes have to wait
         self._databases = databases
         self._handlers: dict[str, _Registered] = {}
         self._node_handlers: dict[str, Handler] = {}
@@ -74,6 +75,7 @@ class ShardCalls:
         """Run a call that another node has sent.
 
         addressed: the name and id of the group, the stamp of its topology as the caller knows it, and the arguments.
+        A call of this node has no stamp.
         """
         group_name, group_id, stamp, arguments = addressed
         if name in self._node_handlers:
@@ -82,6 +84,8 @@ class ShardCalls:
             # Most calls are registered when the server begins to listen, which is after its databases have opened.
             raise DatabaseClosed(f"this server does not take the call '{name[:40]}' yet")
         handler, needs, takes_input = self._handlers[name]
+        if self.is_stopping and needs is Needs.SERVING and stamp is not None:
+            raise ShardMoved("the server is stopping")
         opened = self.find(group_name, group_id, needs)
         instance = opened.shard.instance
         if needs is Needs.SERVING and instance is not None and stamp not in (None, instance.shard.stamp):

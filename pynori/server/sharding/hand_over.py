@@ -13,7 +13,7 @@ from pynori import limits
 from pynori.cluster.model.sharding import ORIGINAL, ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.errors import DatabaseClosed, DiskFull, OperationFailed, WrongShard, with_our_errors
+from pynori.errors import DatabaseClosed, DiskFull, OperationFailed, PynoriError, WrongShard, with_our_errors
 from pynori.indexes.shard_loads import RULE
 from pynori.orchestrator.catch_up import STEP_S
 from pynori.orchestrator.resharding import Report
@@ -23,6 +23,7 @@ from pynori.server.parts.tenants.size import pages_bytes
 from pynori.server.sharding.renewals import fetch_lost_expiries
 
 HEADS_PER_STEP = 2_000
+LOOK_S = 0.005
 LINK_S_MAX = 1.0  # for which a step of a catch-up waits for a link to open
 
 
@@ -93,6 +94,15 @@ async def _has_other_versions(database: Database, etag: int, vector: str, deadli
             return bool(outgoing.items)
         etag = outgoing.last_etag
     return compare_vectors(database.change_vector, vector) in ("newer", "conflict")
+
+
+async def finish_requests(opened: OpenDatabase) -> None:
+    """Return when an instance that gets no new requests has finished those that it has."""
+    shard = opened.shard
+    while shard.request_count or (shard.instance is not None and shard.instance.is_writing):
+        await asyncio.sleep(LOOK_S)
+    with suppress(PynoriError):  # it takes no writes then
+        await opened.database.finish_writes()  # a plain save is not counted as a request
 
 
 async def index_output(opened: OpenDatabase) -> list[str]:

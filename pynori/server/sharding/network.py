@@ -29,6 +29,7 @@ OPERATION: Final = "sharding"  # "shards" is the channel of the key-value servic
 VERSION: Final = 1
 RETRY_S: Final = 0.02  # the longest pause of a request that waits for a shard to move
 AWAY_DIAL_S: Final = 1.0  # for which a node is dialled that the cluster's own channel does not reach
+DISMISS_S_MAX: Final = 0.5  # for which a node that stops waits for the others to close their channels
 RELAY_CALL: Final = "relay"
 RELAYS_MAX: Final = 3  # the nodes that are asked at once to pass a call on
 
@@ -172,6 +173,15 @@ class ShardNetwork:
         peer = Peer(self._serve_peer, lambda lost: self._accepted.pop(lost, None))
         peer.channel = Channel(peer.receive, peer.lose, partial(self._accepted.setdefault, peer))
         return peer.channel
+
+    async def dismiss_callers(self) -> None:
+        """End the channels of other nodes so that these know which of their calls were not carried out."""
+        for peer in self._accepted:
+            peer.dismiss()
+        with suppress(TimeoutError):
+            async with asyncio.timeout(DISMISS_S_MAX):
+                while self._accepted:
+                    await asyncio.sleep(RETRY_S)
 
     async def close(self) -> None:
         self._is_closed = True

@@ -46,6 +46,7 @@ from pynori.server.sharding.network import RELAY_CALL, ShardNetwork
 LOOK_S: Final = 0.25
 # For which a retired instance stays at least. Clients may still ask it for the outcome of a write.
 RETIRED_S_MIN: Final = 3.0
+DRAIN_S_MAX: Final = 2.0  # for the forwarded requests in progress at a stop, while new ones wait
 PAST_OPERATIONS_MAX: Final = 64  # deleted instances whose operations can still be looked up
 
 
@@ -195,6 +196,14 @@ class ShardingService(Service):
                     if orphans.is_due(opened.database, shard, shard_map):
                         ending = orphans.end_inherited(opened.database, shard.lineage)
                         running[opened.name] = self._tasks.start(f"orphans of {opened.name}", ending)
+
+    async def drain(self, grace_s: float) -> None:
+        """Let the forwarded requests in progress finish. New ones wait until their callers are dismissed."""
+        self.calls.is_stopping = True
+        shards = [opened for opened in self._databases.open_databases() if opened.shard.instance is not None]
+        with suppress(TimeoutError):
+            async with asyncio.timeout(min(grace_s, DRAIN_S_MAX)):
+                await asyncio.gather(*map(hand_over.finish_requests, shards))
 
     async def close(self) -> None:
         """Close the connections to other nodes. The databases have finished their batches by now."""
