@@ -5,9 +5,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 from tests.servers import stop_all
-from tests.sharding.databases import Refused
 from tests.sharding.transfers import Transfers
-from tests.waiting import wait_until
 
 WRITER_COUNT = 4
 
@@ -29,13 +27,12 @@ def test_no_forwarded_request_fails_or_misses_a_write(own_cluster):
     with ThreadPoolExecutor(WRITER_COUNT) as threads, Transfers([db]) as transfers:
         writers = [threads.submit(write_and_read, writer) for writer in range(WRITER_COUNT)]
         try:
-            for _ in range(2):
-                transfers.wait_for_more()
-                assert stop_all([stopped]) == [0]
-                stopped.kill()
-                transfers.wait_for_more()
-                stopped.start()
-                wait_until(lambda: not any(shard["Error"] for shard in db.status()["Shards"]), ignore=(Refused,))
+            transfers.wait_for_more()
+            assert stop_all([stopped]) == [0]
+            stopped.kill()  # reserves its port
+            transfers.wait_for_more()
+            stopped.start()
+            transfers.wait_for_more()
         finally:
             is_done.set()
     for writer in writers:

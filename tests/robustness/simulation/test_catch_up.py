@@ -10,6 +10,7 @@ from pynori.documents import receipts
 from pynori.errors import DatabaseClosed
 from pynori.orchestrator.catch_up import LASTING_S, PATIENCE_S, STEP_S, CatchUp
 from pynori.replication.outgoing import OutgoingLink
+from pynori.server.databases.last_writes import send_last_writes
 from pynori.server.sharding import hand_over
 from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster
 from tests.robustness.simulation.test_standby import create
@@ -310,3 +311,14 @@ def test_vectors_decide_if_there_is_no_time_to_look_at_all_items(cluster, db):
     database = cluster.nodes[1].find(f"{NAME}$0").database
     assert cluster.run(hand_over._has_other_versions(database, 0, "", deadline=0))
     assert not cluster.run(hand_over._has_other_versions(database, 0, database.change_vector, deadline=0))
+
+
+@pytest.mark.parametrize(("pause_s", "is_sent"), [(1, True), (100, False)])
+def test_a_node_that_stops_waits_a_while_for_its_last_writes(cluster, db, pause_s, is_sent):
+    server = cluster.nodes[1].server
+    with slow_links(pause_s):
+        write_singly(db)
+        began = cluster.time.now
+        cluster.run(send_last_writes(server.databases.open_databases(), server.state, grace_s=60))
+        assert cluster.time.now - began < limits.SHUTDOWN_REPLICATION_MS / 1_000 + 1
+        assert (cluster.nodes[2].find(f"{NAME}$0").database.document_count() == len(IDS)) is is_sent
