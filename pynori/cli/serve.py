@@ -89,7 +89,6 @@ async def _serve(loaded: Loaded) -> None:
 
     from pynori.runtime.scheduling.fair_pool import FairPool
     from pynori.runtime.scheduling.garbage import FullCollections
-    from pynori.server.databases.last_writes import send_last_writes
     from pynori.server.process.crashes import watch_for_crashes
     from pynori.server.process.memory import MemoryBudget
     from pynori.server.sample.trading_house import load_sample
@@ -146,9 +145,7 @@ async def _serve(loaded: Loaded) -> None:
                 await stopping.wait()
             log.info("serve", "stopping: finishing the requests in progress")
             await asyncio.gather(*(each.drain(settings.shutdown_grace_seconds) for each in (listener, rpc) if each))
-            await server.sharding.drain(settings.shutdown_grace_seconds)
-            await send_last_writes(server.databases.open_databases(), server.state, settings.shutdown_grace_seconds)
-            await server.sharding.network.dismiss_callers()
+            await server.hand_over(settings.shutdown_grace_seconds)
         finally:
             listeners.close()
             listener.close()

@@ -27,12 +27,12 @@ from pynori.runtime.net.calls import NoResponse
 from pynori.runtime.problems import Problem
 
 CALL: Final = "send missed writes"
-STEP_S: Final = 3.0  # for which a sibling sends before it responds
-RESPONSE_S_MAX: Final = 5.0  # after which a call to a sibling has failed
-PATIENCE_S: Final = 10.0  # for which it goes on deferring to a sibling that no longer responds
-PAUSE_S: Final = 0.25  # between two calls to such a sibling
+STEP_S: Final = 3.0  # a sibling sends for this long before it responds
+RESPONSE_S_MAX: Final = 5.0  # a call to a sibling that takes longer has failed
+PATIENCE_S: Final = 10.0  # an instance goes on deferring for this long to a sibling that no longer responds
+PAUSE_S: Final = 0.25  # it pauses for this long between two calls to such a sibling
 NEXT_STEP_S_MAX: Final = 2 * RESPONSE_S_MAX + 1  # a step may ask directly, and then through other nodes
-LASTING_S: Final = 30.0  # after which a deferral is a problem
+LASTING_S: Final = 30.0  # a deferral that lasts longer is reported as a problem
 ETAG_MAX: Final = 2**62  # beyond all that an instance will ever write
 
 Send = Callable[[Instance, str, Sequence[Any]], Awaitable[Any]]
@@ -115,10 +115,11 @@ class CatchUp:
         is_due = self._later_nodes and self._connection_count != self._network.connection_count
         if is_due and self._task is None and self._shard.is_current:
             self._task = asyncio.create_task(self._run(self._was_away), name=f"catching up of {self._shard.name}")
-            self.note_complete()
+            self._was_away = False
+            self._connection_count = self._network.connection_count
 
     def note_complete(self) -> None:
-        """The instance has all writes of the others, or will have them before it serves."""
+        """The instance is known to have all writes of the others."""
         self._was_away = False
         self._connection_count = self._network.connection_count
 

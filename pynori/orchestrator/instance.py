@@ -80,6 +80,7 @@ class ShardInstance:
         self._is_fenced = False  # while that holds
         self._fence_timer: asyncio.TimerHandle | None = None
         self._work: set[asyncio.Task[Any]] = set()
+        self._served_write_count = 0  # of the parts that other shards have sent, and that are not written yet
         self._is_sharded = True
         self._is_closed = False
 
@@ -127,7 +128,7 @@ class ShardInstance:
     @property
     def is_writing(self) -> bool:
         """Whether this instance has taken a batch, or a part of one, that it has yet to write."""
-        return bool(self._work or self.intents or self.coordinator.own_part_count)
+        return bool(self._work or self._served_write_count or self.intents or self.coordinator.own_part_count)
 
     @property
     def is_settled(self) -> bool:
@@ -287,11 +288,15 @@ class ShardInstance:
 
     async def serve_write(self, sender: Sequence[str], sent_part: Any) -> list[bytes]:
         part = msgspec.convert(sent_part, Part)
-        batch = await _batch_of(part)
-        contents = part.contents()
-        with self._database.contents.held(contents):
-            await copy_contents(self._database, self.shards, Instance(*sender), contents)
-            return records_of(await self._write_here(batch, False))
+        self._served_write_count += 1
+        try:
+            batch = await _batch_of(part)
+            contents = part.contents()
+            with self._database.contents.held(contents):
+                await copy_contents(self._database, self.shards, Instance(*sender), contents)
+                return records_of(await self._write_here(batch, False))
+        finally:
+            self._served_write_count -= 1
 
     async def serve_prepare(self, sent_transaction: Any, sent_part: Any, wait_s: float) -> Progress:
         part = msgspec.convert(sent_part, Part)

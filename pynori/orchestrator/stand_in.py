@@ -11,8 +11,8 @@ from typing import Final
 from pynori import limits
 
 IDLE_S: Final = 60.0  # after so long without a request, the next one is taken as the sign of a new failure
-SERVING_S: Final = 10.0  # for which it counts as serving after a request
-RETURN_S: Final = limits.PEER_RETRY_MS_MAX / 1_000 + 0.5  # within which all nodes notice that one is back
+SERVING_S: Final = 10.0  # an instance counts as serving for this long after a request
+RETURN_S: Final = limits.PEER_RETRY_MS_MAX / 1_000 + 0.5  # all nodes notice within this time that one is back
 
 
 class StandIn:

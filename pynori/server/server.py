@@ -37,6 +37,7 @@ from pynori.server.base.operations import Operations
 from pynori.server.base.service import Service
 from pynori.server.databases import copy_reports, keys
 from pynori.server.databases.databases import Databases
+from pynori.server.databases.last_writes import send_last_writes
 from pynori.server.databases.loading import UnloadRules
 from pynori.server.kv.supervision import ShardSupervision
 from pynori.server.monitor import relay
@@ -336,6 +337,12 @@ class Server:
             self.data_directory.write_run_file(
                 {"pid": os.getpid(), "url": self.url, "tcp_url": tcp_url, "version": pynori.__version__}
             )
+
+    async def hand_over(self, grace_s: float) -> None:
+        """Leave the databases to the other nodes. The listeners are drained, and their channels are still open."""
+        await self.sharding.drain(grace_s)
+        await send_last_writes(self.databases.open_databases(), self.state, grace_s)
+        await self.sharding.network.dismiss_callers()
 
     async def stop(self) -> None:
         """Close databases, state and directory, in that order. Every listener is closed already."""

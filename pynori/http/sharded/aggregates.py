@@ -26,6 +26,7 @@ from pynori.runtime.net.calls import Streamed
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding import partial_results
+from pynori.server.sharding.calls import Needs
 from pynori.server.sharding.merged_queries import ERRORS_CALL
 
 
@@ -73,7 +74,7 @@ def is_map_reduce(orchestrator: Orchestrator, index_name: str) -> bool | None:
 def register(server: Server) -> None:
     """Add the calls that the merging shard makes on the others."""
     server.sharding.calls.register(partial_results.CALL, partial(_serve_partial_result, server))
-    server.sharding.calls.register(ERRORS_CALL, _note_merge_errors)
+    server.sharding.calls.register(ERRORS_CALL, _note_merge_errors, Needs.CURRENT)
 
 
 def _note_merge_errors(opened: OpenDatabase, index_name: str, messages: list[str]) -> None:

@@ -17,8 +17,8 @@ def register(server: Server) -> None:
     """Add the calls that these routes make on the shards."""
     calls = server.sharding.calls
     calls.register(START, lambda opened, start: start_in(opened.database, start))
-    calls.register(subscription_sessions.SUBSCRIBE, subscription_sessions.subscribe, takes_input=True)
-    calls.register(subscriptions.STATUSES, subscriptions.serve_statuses)
+    calls.register(subscription_sessions.SUBSCRIBE, subscription_sessions.subscribe, Needs.CURRENT, takes_input=True)
+    calls.register(subscriptions.STATUSES, subscriptions.serve_statuses, Needs.CURRENT)
     calls.register(change_sessions.POSITION, change_sessions.present_position)
     calls.register(change_sessions.WATCH, change_sessions.watch, takes_input=True)
     calls.register(

@@ -18,6 +18,7 @@ from pynori.http.sharded.orchestrator import Orchestrator
 from pynori.http.sharded.rules import ANY_SHARD, DEFINITION, Rules, change_definition, own, refused, until_followed
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
+from pynori.server.sharding.calls import Needs
 from pynori.server.tasks.etl.kinds import CDC_SINK, etl_task_named
 
 _NO_VERIFICATION: Final = refused(
@@ -27,8 +28,8 @@ _NO_VERIFICATION: Final = refused(
 
 def register(server: Server) -> None:
     """Add the calls that these routes make on the shards."""
-    server.sharding.calls.register(task_statuses.CONNECTIONS, task_statuses.serve_connections)
-    server.sharding.calls.register(task_statuses.STATISTICS, task_statuses.serve_statistics)
+    server.sharding.calls.register(task_statuses.CONNECTIONS, task_statuses.serve_connections, Needs.CURRENT)
+    server.sharding.calls.register(task_statuses.STATISTICS, task_statuses.serve_statistics, Needs.CURRENT)
     server.sharding.calls.register("cdc read", _serve_cdc_read)
     server.sharding.calls.register("cdc replicated", _serve_cdc_replicated)
 

@@ -25,6 +25,7 @@ class Needs(Enum):
     """What an instance must be to take a call."""
 
     SERVING = "it serves its buckets now"
+    CURRENT = "it could serve them, though it may lag behind a sibling; a task runs on one node, and needs no more"
     OPEN = "it is open, whatever the state of its group, and even while it is being removed from the group"
 
 
@@ -57,7 +58,7 @@ class ShardCalls:
         """Return this node's instance of a group. Raises an Unavailable, after which nothing has happened."""
         databases = self._databases
         try:
-            opened = databases.find(name) if needs is Needs.SERVING else databases.find_for_siblings(name)
+            opened = databases.find_for_siblings(name) if needs is Needs.OPEN else databases.find(name)
         except DatabaseLoadFailure as error:
             if databases.look_up(name.lower()) == (None, None):  # it is being opened or closed
                 raise DatabaseClosed(error.message) from error
@@ -66,8 +67,9 @@ class ShardCalls:
             raise DatabaseNotRelevant(f"'{name}' on this node belongs to another database of that name")
         if opened.shard.instance is None:
             raise ShardMoved(f"database '{name}' is not sharded on this node")
-        if needs is Needs.SERVING:
+        if needs is not Needs.OPEN:
             opened.shard.instance.admit()
+        if needs is Needs.SERVING:
             opened.shard.instance.catch_up.admit()
         return opened
 
@@ -84,7 +86,8 @@ class ShardCalls:
             # Most calls are registered when the server begins to listen, which is after its databases have opened.
             raise DatabaseClosed(f"this server does not take the call '{name[:40]}' yet")
         handler, needs, takes_input = self._handlers[name]
-        if self.is_stopping and needs is Needs.SERVING and stamp is not None:
+        is_from_other_node = stamp is not None
+        if self.is_stopping and is_from_other_node and needs is not Needs.OPEN:
             raise ShardMoved("the server is stopping")
         opened = self.find(group_name, group_id, needs)
         instance = opened.shard.instance

@@ -127,10 +127,19 @@ class ShardNetwork:
 
     # ---- connections
 
-    async def _dial_and_call(self, node: str, name: str, arguments: Sequence[Any], input: Items | None) -> Any:
+    def connect_to(self, nodes: Iterable[str]) -> None:
+        """Open channels in advance. A node that is stopping accepts no new ones, and would be taken to be down."""
+        for node in nodes:
+            if node not in self._peers and node != self.node_tag and self.is_reachable(node):
+                self._begin_dial(node)
+
+    def _begin_dial(self, node: str) -> None:
         if node not in self._dialling:
             self._dialling[node] = dialling = asyncio.create_task(self._dial(node))
             dialling.add_done_callback(partial(self._dialled, node))
+
+    async def _dial_and_call(self, node: str, name: str, arguments: Sequence[Any], input: Items | None) -> Any:
+        self._begin_dial(node)
         try:
             async with asyncio.timeout(None if self.is_reachable(node) else AWAY_DIAL_S):
                 peer = await asyncio.shield(self._dialling[node])

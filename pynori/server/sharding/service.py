@@ -142,11 +142,17 @@ class ShardingService(Service):
         try:
             while True:
                 await asyncio.sleep(LOOK_S)
+                self._connect_to_members()
                 self._drive_reshardings()
                 self._release_retired()
                 self._end_orphans()
         finally:
             await self._tasks.cancel()
+
+    def _connect_to_members(self) -> None:
+        """Have a channel to each Member for which another one would stand in."""
+        shards = [shard for shard_map in self._state.sharded.all() for shard in shard_map.shards]
+        self.network.connect_to(dict.fromkeys(node for shard in shards for node in shard.members[:-1]))
 
     def _drive_reshardings(self) -> None:
         maps = self._state.sharded.all() if self._state.driver.is_leader else []

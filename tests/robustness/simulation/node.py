@@ -173,6 +173,7 @@ class Node:
     async def _stop(self, server: Server) -> None:
         assert self._listener is not None
         await self._listener.drain(1)
+        await server.hand_over(2)
         self._listener.close()
         await server.stop()
         self._time.after(0.0, functools.partial(self._stopped, self.loop))

@@ -10,6 +10,7 @@ from pynori.documents import receipts
 from pynori.errors import DatabaseClosed
 from pynori.orchestrator.catch_up import LASTING_S, PATIENCE_S, STEP_S, CatchUp
 from pynori.replication.outgoing import OutgoingLink
+from pynori.runtime.net.calls import Peer
 from pynori.server.databases.last_writes import send_last_writes
 from pynori.server.sharding import hand_over
 from tests.robustness.simulation.requests import NAME, SimulatedDb, simulated_cluster
@@ -322,3 +323,34 @@ def test_a_node_that_stops_waits_a_while_for_its_last_writes(cluster, db, pause_
         cluster.run(send_last_writes(server.databases.open_databases(), server.state, grace_s=60))
         assert cluster.time.now - began < limits.SHUTDOWN_REPLICATION_MS / 1_000 + 1
         assert (cluster.nodes[2].find(f"{NAME}$0").database.document_count() == len(IDS)) is is_sent
+
+
+def test_requests_wait_for_the_last_writes_of_a_node_that_stops(cluster, db):
+    cluster.wait(1)
+    with slow_links(1), mock.patch.object(Peer, "dismiss", autospec=True, side_effect=Peer.dismiss) as dismiss:
+        SimulatedDb(cluster, 1).store({"last/1": {}})
+        cluster.nodes[1].stop()
+        cluster.wait(0.05)
+        assert SimulatedDb(cluster, 2).load("last/1") is not None
+    assert dismiss.call_count == 2
+
+
+def test_a_write_that_crosses_the_end_of_a_channel_goes_to_the_next_member(cluster, db):
+    db.store({"things/1": {"Count": 0}})
+    first_vector = db.load("things/1")["@metadata"]["@change-vector"]
+    network = cluster.nodes[1].server.sharding.network
+    plain = Peer.call
+
+    def call_as_it_stops(peer, name, *arguments):
+        for accepted in network._accepted if name == "request" else ():
+            accepted.dismiss()
+        return plain(peer, name, *arguments)
+
+    cluster.wait(1)
+    with mock.patch.object(Peer, "call", call_as_it_stops):
+        db.save({"Type": "PATCH", "Id": "things/1", "Patch": {"Script": "this.Count++"}})
+    cluster.wait(1)
+    document = db.load("things/1")
+    assert document["Count"] == 1
+    new_entries = set(document["@metadata"]["@change-vector"].split(", ")) - set(first_vector.split(", "))
+    assert [entry[0] for entry in new_entries] == ["C"]
