@@ -119,7 +119,7 @@ class Copies(HeldParts):
 
     def __init__(self, database: Database, own: Instance, shards: Shards) -> None:
         super().__init__(database, own, Locks(), shards)
-        self._blocked: set[bytes] = set()  # the ids of the copies that a resharding keeps from being written
+        self._blocked: set[bytes] = set()  # the ids of the copies that a resharding keeps from being ended
 
     # ---- clients' writes
 
@@ -172,7 +172,7 @@ class Copies(HeldParts):
 
     @property
     def has_blocked(self) -> bool:
-        """Whether a copy can be written only after the present resharding has been cancelled."""
+        """Whether a copy can be written or dropped only after the present resharding has been cancelled."""
         return not self._blocked.isdisjoint(self._held)
 
     async def _resolve(self, copy: HeldPart) -> None:
@@ -214,12 +214,13 @@ class Copies(HeldParts):
         results = await decisions.ask_part_states(self._shards, copy.id, others)
         await self._drop_if_arrived(copy, [result for result in results if isinstance(result, PartState)])
         if copy.id in self._held and not copy.stored.is_committed:
-            await self._follow_decision(copy)
+            await self._follow_decision(copy, group, is_primary_lost=failure is None)
         if copy.id in self._held and copy.stored.is_committed:
             if failure is not None:
                 raise ShardUnavailable(f"it may have written a part that it has not replicated ({failure})")
             decisions.raise_failure(results)
-            await self._write_lost(copy, group)
+            self._require_no_targets(copy, group)
+            await self._write_late(copy)
 
     async def _drop_if_arrived(self, copy: HeldPart, states: list[PartState]) -> None:
         """Drop a copy if the primary may have sent the part to one of the instances that have responded.
@@ -238,20 +239,21 @@ class Copies(HeldParts):
             log.warn("sharding", f"{text}, so the copy is dropped", db=self._database.name)
             await self.drop(copy.id)
 
-    async def _follow_decision(self, copy: HeldPart) -> None:
+    async def _follow_decision(self, copy: HeldPart, group: Shard, is_primary_lost: bool) -> None:
         """Drop a copy if its batch was aborted, and make a note if it was committed."""
         decision = await decisions.find_decision(self._shards, copy.stored.transaction)
         if decision is Outcome.ABORTED:
+            if is_primary_lost:  # a batch is also given up if all of its receipts were on that node
+                self._require_no_targets(copy, group)
             await self.drop(copy.id)
         elif decision is Outcome.COMMITTED:
             await self._store(copy, is_committed=True)  # the receipts that prove it will expire
 
-    async def _write_lost(self, copy: HeldPart, group: Shard) -> None:
-        """Write a part that was lost with its primary, unless that may have fed it to the target of a resharding."""
+    def _require_no_targets(self, copy: HeldPart, group: Shard) -> None:
+        """Raise while a resharding has a target to which the lost primary may have fed the part, without a receipt."""
         if self._shards.map.targets_with(group.buckets):
             self._blocked.add(copy.id)
             raise ShardUnavailable("the resharding has to be cancelled first")
-        await self._write_late(copy)
         self._blocked.discard(copy.id)
 
     async def _store(self, copy: HeldPart, missing_until: int = 0, is_committed: bool = False) -> None:

@@ -184,3 +184,22 @@ def test_a_part_that_has_reached_only_a_new_shard_is_not_written_twice(cluster):
     advance_until(cluster, lambda: sharded.get(NAME).resharding is None)
     assert "has lost a node during a batch" in db.status()["LastResharding"]["Outcome"]
     assert likes(db, second) == 1
+
+
+def test_a_new_shard_does_not_keep_a_part_of_a_batch_that_is_given_up(cluster):
+    db, (first, second) = create(cluster, "CA", "CB")
+    with mock.patch.object(Resharding, "_fence_and_switch", mock.AsyncMock()):
+        db.ask("POST", "/admin/resharding/split", name=NAME, shard=1, replicationFactor=1)
+        cluster.wait(3)
+        with mock.patch.object(OutgoingLink, "_read", holding_back_siblings(OutgoingLink._read)):
+            db.save(put(first, {}), put(second, {}))
+            cluster.wait(0.3)
+            cluster.nodes[2].crash(lost_power=False)
+        cluster.wait(3)
+        remove(cluster, db, "C")
+        cluster.wait(3)
+
+    advance_until(cluster, lambda: db.status()["Resharding"] is None)
+    cluster.wait(3)
+    assert (db.load(first), db.load(second)) == (None, None)
+    assert copy_count(cluster, 1, 1) == 0
