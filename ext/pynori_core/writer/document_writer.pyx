@@ -383,6 +383,12 @@ cdef class DocumentWriter:
         finally:
             atomic_add32(&self.inside, <uint32_t>-1)
 
+    def copy_versions_before(self, uint64_t ticks):
+        """Versions from before this time that other instances send neither make nor remove revisions. 0: none."""
+        cdef Merger* merger = self.enter()
+        atomic_store64(&merger.writer.copies_before, ticks)
+        atomic_add32(&self.inside, <uint32_t>-1)
+
     def limit_ages(self, uint64_t ticks):
         """Revisions do not age beyond this time, so a clock that jumps removes none of them. 0: no limit."""
         cdef Merger* merger = self.enter()

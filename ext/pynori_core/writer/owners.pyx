@@ -50,7 +50,11 @@ cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t coll
     cdef bint revises = False
     cdef RevisionRule rule
     cdef Owner owner
-    cdef int code = rule_of(writer, collection, &rule)
+    cdef int code
+    if origin == ARRIVED:
+        code = rule_of_arrival(writer, collection, subject.last_modified, &rule)
+    else:
+        code = rule_of(writer, collection, &rule)
     owner_name(&owner, subject.id, subject.id_size, collection)
     owner.exists = subject.body_size != 0
     if code == OK and origin in (MADE_HERE, MADE_ANYWHERE):

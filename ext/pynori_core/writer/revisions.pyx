@@ -83,6 +83,15 @@ cdef int rule_of(Writer* writer, uint32_t collection, RevisionRule* rule) noexce
     return code
 
 
+cdef int rule_of_arrival(Writer* writer, uint32_t collection, uint64_t time, RevisionRule* rule) noexcept nogil:
+    """The rule for what another instance has written at a time. That for a first copy makes and removes nothing."""
+    if time >= atomic_load64(&writer.copies_before):
+        return rule_of(writer, collection, rule)
+    memset(rule, 0, sizeof(RevisionRule))
+    rule.enabled = True                # or the rule of conflicts would apply
+    return OK
+
+
 cdef inline bint rule_keeps(const RevisionRule* rule) noexcept nogil:
     return rule.enabled and (rule.keep_count != 0 or rule.keep_ticks != 0)
 
@@ -458,7 +467,7 @@ cdef int revisions_receive(Writer* writer, Owner* owner, const Arrival* given) n
         return code
     code = revision_retain(writer, arrival.flags, arrival.body, arrival.body_size, 1)
     if code == OK:
-        code = rule_of(writer, owner.collection, &rule)
+        code = rule_of_arrival(writer, owner.collection, arrival.last_modified, &rule)
     if code == OK and (rule.enabled or arrival.flags & (ITEM_CONFLICTED | ITEM_RESOLVED)):
         code = revisions_limit(writer, owner, &rule, False)
     return code

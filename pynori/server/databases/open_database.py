@@ -30,6 +30,7 @@ from pynori.server.base.operations import Operation, Operations
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.changes.feed import ChangeFeed
 from pynori.server.parts.cluster_transactions import ClusterTransactions
+from pynori.server.parts.first_copy import FirstCopy
 from pynori.server.parts.indexes import DatabaseIndexes
 from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
@@ -82,6 +83,7 @@ class OpenDatabase:
         self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
         self.tasks, self.revisions = parts.tasks, parts.revisions
+        parts.add(FirstCopy(database, record, state.node_tag, clock))
         self.shard = parts.add(DatabaseShard(database, record, state, shard_host))
         self.shard.on_look = self._seal_in_memory
         self.indexes = parts.add(DatabaseIndexes(database, record, state, index_path, threads, clock))
