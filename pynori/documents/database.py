@@ -609,9 +609,9 @@ class Database:
             raise DiskFull(self._writes_refused)
 
     @with_our_errors
-    def copy_versions_before(self, ticks: int) -> None:
+    def exempt_versions_before(self, ticks: int) -> None:
         """Exempt the versions from before a time that other instances send from the rules of revisions. 0 ends that."""
-        self._writer.copy_versions_before(ticks)
+        self._writer.exempt_versions_before(ticks)
 
     @with_our_errors
     def limit_ages(self, ticks: int) -> None:

@@ -33,6 +33,7 @@ class Outcome(StrEnum):
 
     COMMITTED = "committed"
     ABORTED = "aborted"
+    GIVEN_UP = "given up"  # no instance responds with this; the coordinator is lost, and nobody has a receipt
     PENDING = "pending"
     APPLIED = "applied"  # it has the receipt of its shard's part
     UNKNOWN = "unknown"
@@ -70,7 +71,7 @@ def has_receipt(database: Database, id: bytes) -> bool:
 
 
 async def find_decision(shards: Shards, transaction: Transaction) -> Outcome:
-    """Return COMMITTED, ABORTED or PENDING. Raises the error of an instance without which that is not known."""
+    """Return COMMITTED, ABORTED, GIVEN_UP or PENDING. Raises the error of an instance that has to be asked."""
     coordinator = shards.present(transaction.coordinator)
     failure = None
     try:
@@ -88,7 +89,7 @@ async def find_decision(shards: Shards, transaction: Transaction) -> Outcome:
     raise_failure([failure, *states])
     text = f"a batch of the lost node {coordinator.node} is given up, because no node has a receipt of its commit"
     log.warn("sharding", text, db=shards.database)
-    return Outcome.ABORTED
+    return Outcome.GIVEN_UP
 
 
 def raise_failure(results: Iterable[object]) -> None:

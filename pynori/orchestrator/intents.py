@@ -81,7 +81,7 @@ class Intents(HeldParts):
 
     async def _resolve(self, intent: HeldPart) -> None:
         decision = await find_decision(self._shards, intent.stored.transaction)
-        if decision is Outcome.ABORTED:
+        if decision in (Outcome.ABORTED, Outcome.GIVEN_UP):
             await self.drop(intent.id)
         elif decision is Outcome.COMMITTED and (records := await self._write_late(intent)) is not None:
             self._results.put(intent.id, records)

@@ -214,7 +214,7 @@ class Copies(HeldParts):
         results = await decisions.ask_part_states(self._shards, copy.id, others)
         await self._drop_if_arrived(copy, [result for result in results if isinstance(result, PartState)])
         if copy.id in self._held and not copy.stored.is_committed:
-            await self._follow_decision(copy, group, is_primary_lost=failure is None)
+            await self._follow_decision(copy, group)
         if copy.id in self._held and copy.stored.is_committed:
             if failure is not None:
                 raise ShardUnavailable(f"it may have written a part that it has not replicated ({failure})")
@@ -239,12 +239,13 @@ class Copies(HeldParts):
             log.warn("sharding", f"{text}, so the copy is dropped", db=self._database.name)
             await self.drop(copy.id)
 
-    async def _follow_decision(self, copy: HeldPart, group: Shard, is_primary_lost: bool) -> None:
+    async def _follow_decision(self, copy: HeldPart, group: Shard) -> None:
         """Drop a copy if its batch was aborted, and make a note if it was committed."""
         decision = await decisions.find_decision(self._shards, copy.stored.transaction)
         if decision is Outcome.ABORTED:
-            if is_primary_lost:  # a batch is also given up if all of its receipts were on that node
-                self._require_no_targets(copy, group)
+            await self.drop(copy.id)
+        elif decision is Outcome.GIVEN_UP:
+            self._require_no_targets(copy, group)
             await self.drop(copy.id)
         elif decision is Outcome.COMMITTED:
             await self._store(copy, is_committed=True)  # the receipts that prove it will expire

@@ -383,10 +383,10 @@ cdef class DocumentWriter:
         finally:
             atomic_add32(&self.inside, <uint32_t>-1)
 
-    def copy_versions_before(self, uint64_t ticks):
+    def exempt_versions_before(self, uint64_t ticks):
         """Versions from before this time that other instances send neither make nor remove revisions. 0: none."""
         cdef Merger* merger = self.enter()
-        atomic_store64(&merger.writer.copies_before, ticks)
+        atomic_store64(&merger.writer.exempt_before, ticks)
         atomic_add32(&self.inside, <uint32_t>-1)
 
     def limit_ages(self, uint64_t ticks):

@@ -84,12 +84,23 @@ cdef int rule_of(Writer* writer, uint32_t collection, RevisionRule* rule) noexce
 
 
 cdef int rule_of_arrival(Writer* writer, uint32_t collection, uint64_t time, RevisionRule* rule) noexcept nogil:
-    """The rule for what another instance has written at a time. That for a first copy makes and removes nothing."""
-    if time >= atomic_load64(&writer.copies_before):
-        return rule_of(writer, collection, rule)
-    memset(rule, 0, sizeof(RevisionRule))
-    rule.enabled = True                # or the rule of conflicts would apply
-    return OK
+    """The rule for a version that another instance has written at a time.
+
+    While this instance is being filled, a version from before that began makes and removes no revisions. A later one
+    may arrive long after its write, so ages count as they did then.
+    """
+    cdef uint64_t exempt_before = atomic_load64(&writer.exempt_before)
+    cdef uint64_t delay = writer.now - min64(writer.now, time)
+    cdef int code
+    if time < exempt_before:
+        memset(rule, 0, sizeof(RevisionRule))  # it keeps no new revision
+        rule.removals_max = 0
+        rule.enabled = True            # or the rule of conflicts would apply
+        return OK
+    code = rule_of(writer, collection, rule)
+    if code == OK and exempt_before and rule.keep_ticks:
+        rule.keep_ticks += min64(delay, UINT64_MAX - rule.keep_ticks)
+    return code
 
 
 cdef inline bint rule_keeps(const RevisionRule* rule) noexcept nogil:

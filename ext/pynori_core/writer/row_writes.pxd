@@ -44,7 +44,7 @@ cdef struct Writer:
     DatabaseState state
     uint64_t now                       # ticks, of the whole transaction
     uint64_t ages_until                # ticks beyond which revisions do not age, whatever `now` says; atomic. 0: none
-    uint64_t copies_before             # ticks before which arriving versions are exempt from revision rules; atomic
+    uint64_t exempt_before             # ticks before which arriving versions are exempt from revision rules; atomic
     uint64_t now_max                   # ticks that `now` does not exceed, whatever the clock says; atomic. 0: none
     void* validated_keys               # of a CollectionFilter: the collections with a schema; atomic. NULL: none
     uint32_t id_tag                    # ends the ids that the writer makes; atomic. 0: the node's tag does

@@ -21,12 +21,13 @@ class FirstCopy(Part):
         self._database = database
         self._node_tag = node_tag
         self._clock = clock
-        self._is_running = False
+        self._rules: tuple[object, object] | None = None  # of revisions, under which the copy runs, if it does
         self.follow(record)
 
     def follow(self, record: Record) -> None:
         is_new_shard = sharding.is_shard(record) and Shard.of(record).state is State.FILLING
         is_running = is_new_shard or self._node_tag in record["Topology"]["Promotables"]
-        if is_running != self._is_running:
-            self._is_running = is_running
-            self._database.copy_versions_before(wire_ticks(self._clock.now()) if is_running else 0)
+        rules = (record.get("Revisions"), record.get("RevisionsForConflicts")) if is_running else None
+        if rules != self._rules:  # new rules must not apply to the earlier writes that are still on their way
+            self._rules = rules
+            self._database.exempt_versions_before(wire_ticks(self._clock.now()) if is_running else 0)

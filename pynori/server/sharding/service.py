@@ -150,7 +150,7 @@ class ShardingService(Service):
             await self._tasks.cancel()
 
     def _connect_to_members(self) -> None:
-        """Have a channel to each Member for which another one would stand in."""
+        """Have a channel to each Member but the last of a shard, since requests may fail over from those."""
         shards = [shard for shard_map in self._state.sharded.all() for shard in shard_map.shards]
         self.network.connect_to(dict.fromkeys(node for shard in shards for node in shard.members[:-1]))
 

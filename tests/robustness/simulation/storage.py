@@ -342,6 +342,12 @@ class Writer:
     def execute(self, batch: Batch) -> Any:
         return self._threads.storage.act(lambda: self.real.execute(batch))
 
+    def exempt_versions_before(self, ticks: int) -> None:
+        self.real.exempt_versions_before(ticks)
+
+    def limit_ages(self, ticks: int) -> None:
+        self.real.limit_ages(ticks)
+
     def limit_time(self, margin_ms: int | None) -> None:
         self._threads.storage.act(lambda: self.real.limit_time(margin_ms))
 

@@ -10,6 +10,8 @@ from pynori.orchestrator.departures import Departures
 from pynori.orchestrator.resharding import Resharding
 from pynori.runtime import log
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
+from tests.robustness.simulation.test_catch_up import slow_links
+from tests.robustness.simulation.test_standby import create
 
 
 @pytest.fixture
@@ -119,3 +121,21 @@ def check_deletions_after_moves(cluster):
     cluster.wait(10)
 
     assert len(deleted_since(db, position)) == 12
+
+
+@pytest.mark.parametrize("tightens", [False, True])
+def test_a_write_that_reaches_a_new_shard_late_removes_no_more_revisions_than_it_did(cluster, tightens):
+    db, (id,) = create(cluster, "AB")
+    db.ask("POST", "/admin/revisions/config", {"Default": {"MinimumRevisionAgeToKeep": "00:00:02"}})
+    with slow_links(5):
+        db.ask("POST", "/admin/resharding/split", name=NAME, shard=0)
+        cluster.wait(1)
+        for version in range(4):
+            db.store({id: {"Version": version}})
+        if tightens:
+            cluster.wait(0.1)
+            db.ask("POST", "/admin/revisions/config", {"Default": {"MinimumRevisionsToKeep": 1}})
+        cluster.wait(5)
+    advance_until(cluster, lambda: db.status()["LastResharding"])
+    assert db.status()["LastResharding"]["Outcome"] == "Completed"
+    assert db.ask("GET", "/revisions/count", id=id)["RevisionsCount"] == 4

@@ -45,6 +45,13 @@ def copy_count(cluster, position, shard):
     return len(cluster.nodes[position].find(f"{NAME}${shard}").shard.instance.copies)
 
 
+def is_in_a_new_shard(cluster, id):
+    instances = [
+        node.find(shard.name) for shard in cluster.leader.state.sharded.get(NAME).targets for node in cluster.nodes
+    ]
+    return any(head.id == id for opened in filter(None, instances) for head in opened.database.heads_since(0, 100))
+
+
 @contextmanager
 def before_the_decision(fault):
     plain = Coordinator._decide
@@ -176,6 +183,7 @@ def test_a_part_that_has_reached_only_a_new_shard_is_not_written_twice(cluster):
         with mock.patch.object(OutgoingLink, "_read", holding_back_siblings(OutgoingLink._read)):
             db.save(put(first, {}), increment(second))
             cluster.wait(0.3)
+            assert is_in_a_new_shard(cluster, second)
             cluster.nodes[2].crash(lost_power=False)
         cluster.wait(3)
         remove(cluster, db, "C")
@@ -186,7 +194,8 @@ def test_a_part_that_has_reached_only_a_new_shard_is_not_written_twice(cluster):
     assert likes(db, second) == 1
 
 
-def test_a_new_shard_does_not_keep_a_part_of_a_batch_that_is_given_up(cluster):
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_new_shard_does_not_keep_a_part_of_a_batch_that_is_given_up(cluster, is_silent):
     db, (first, second) = create(cluster, "CA", "CB")
     with mock.patch.object(Resharding, "_fence_and_switch", mock.AsyncMock()):
         db.ask("POST", "/admin/resharding/split", name=NAME, shard=1, replicationFactor=1)
@@ -194,8 +203,13 @@ def test_a_new_shard_does_not_keep_a_part_of_a_batch_that_is_given_up(cluster):
         with mock.patch.object(OutgoingLink, "_read", holding_back_siblings(OutgoingLink._read)):
             db.save(put(first, {}), put(second, {}))
             cluster.wait(0.3)
-            cluster.nodes[2].crash(lost_power=False)
-        cluster.wait(3)
+            assert is_in_a_new_shard(cluster, second)
+            lost = cluster.nodes[2]
+            if is_silent:
+                cluster.network.cuts.update(itertools.product([lost.name], [node.name for node in cluster.nodes[:2]]))
+                cluster.network.cuts.update(itertools.product([node.name for node in cluster.nodes[:2]], [lost.name]))
+            lost.crash(lost_power=is_silent)
+        cluster.wait(11)
         remove(cluster, db, "C")
         cluster.wait(3)
 
