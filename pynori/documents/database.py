@@ -610,7 +610,7 @@ class Database:
 
     @with_our_errors
     def exempt_versions_before(self, ticks: int) -> None:
-        """Exempt the versions from before a time that other instances send from the rules of revisions. 0 ends that."""
+        """Set the time, in ticks, since which this instance is being filled (see EXTENSIONS.md). 0: it is complete."""
         self._writer.exempt_versions_before(ticks)
 
     @with_our_errors

@@ -2,8 +2,9 @@
 
 The coordinator knows. Without it, the evidence is a *receipt*: each shard stores one in the commit that writes its
 part, and replication carries the two together. Nobody writes a part before the decision, so one receipt proves a
-commit. If the coordinator is lost and no instance has a receipt, the batch counts as aborted. Receipts expire after ten
-minutes, so a standby that has to wait notes the commit.
+commit. If the coordinator is lost and no instance has a receipt, the batch is given up. Unlike after an abort, the
+target of a resharding may then have a part. Receipts expire after ten minutes, so a standby that has to wait notes the
+commit.
 """
 
 from __future__ import annotations
@@ -23,7 +24,6 @@ from pynori.documents import receipts
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, ShardUnavailable
 from pynori.orchestrator.shards import Instance, Shards
-from pynori.runtime import log
 
 FORMAT_VERSION: Final = 1  # of the notes
 
@@ -33,7 +33,7 @@ class Outcome(StrEnum):
 
     COMMITTED = "committed"
     ABORTED = "aborted"
-    GIVEN_UP = "given up"  # no instance responds with this; the coordinator is lost, and nobody has a receipt
+    GIVEN_UP = "given up"  # The coordinator is lost, and nobody has a receipt. It is never sent.
     PENDING = "pending"
     APPLIED = "applied"  # it has the receipt of its shard's part
     UNKNOWN = "unknown"
@@ -87,8 +87,6 @@ async def find_decision(shards: Shards, transaction: Transaction) -> Outcome:
     if any(isinstance(state, PartState) and state.outcome in PROOFS for state in states):
         return Outcome.COMMITTED
     raise_failure([failure, *states])
-    text = f"a batch of the lost node {coordinator.node} is given up, because no node has a receipt of its commit"
-    log.warn("sharding", text, db=shards.database)
     return Outcome.GIVEN_UP
 
 

@@ -170,6 +170,12 @@ class HeldParts(ABC):
                 if id in self._held:
                     await self._drop(held)
 
+    async def _give_up(self, held: HeldPart) -> None:
+        node = held.stored.transaction.coordinator.node
+        text = f"a batch of the lost node {node} is given up, because no node has a receipt of its commit"
+        log.warn("sharding", text, db=self._shards.database)
+        await self.drop(held.id)
+
     async def _write_late(self, held: HeldPart) -> list[bytes] | None:
         """Write a part whose batch has turned out to be committed, if it is still there. Return its results."""
         async with held.turn:

@@ -81,7 +81,9 @@ class Intents(HeldParts):
 
     async def _resolve(self, intent: HeldPart) -> None:
         decision = await find_decision(self._shards, intent.stored.transaction)
-        if decision in (Outcome.ABORTED, Outcome.GIVEN_UP):
+        if decision is Outcome.ABORTED:
             await self.drop(intent.id)
+        elif decision is Outcome.GIVEN_UP:
+            await self._give_up(intent)
         elif decision is Outcome.COMMITTED and (records := await self._write_late(intent)) is not None:
             self._results.put(intent.id, records)

@@ -44,6 +44,7 @@ class Report(msgspec.Struct, frozen=True):
     vector: str
     last_etag: int
     fed: dict[str, int]  # by the name of each feed, the etag up to which its receiver has everything
+    is_throttled: bool  # a feed is held back by its rate limit, so even a few etags may take long
     feed_failures: dict[str, str]
     index_failures: dict[str, str]  # by the name of each index that cannot answer queries, the reason
     document_count: int
@@ -87,6 +88,8 @@ async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
             raise NotReady(f"node {', '.join(silent)} is a member of {source.title}, and does not respond")
         report = await report_of(shards, source, source.members[0])
         _check_fed(shard_map, source, report, NEARLY_CURRENT_ETAGS)
+        if report.is_throttled:
+            raise NotReady("documents are being copied at the rate limit")
         failed_indexes.update(report.index_failures)
     for target in shard_map.targets:
         if behind := [*target.topology["Promotables"], *target.topology["Rehabs"]]:

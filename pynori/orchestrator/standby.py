@@ -246,7 +246,7 @@ class Copies(HeldParts):
             await self.drop(copy.id)
         elif decision is Outcome.GIVEN_UP:
             self._require_no_targets(copy, group)
-            await self.drop(copy.id)
+            await self._give_up(copy)
         elif decision is Outcome.COMMITTED:
             await self._store(copy, is_committed=True)  # the receipts that prove it will expire
 

@@ -106,6 +106,7 @@ class OutgoingLink:
         self._settled_at = NEVER  # from when on the present connection counts as a recovery
         self.connected_at: datetime | None = None
         self.confirmed_at: datetime | None = None  # when the receiver last told its position, on any connection
+        self.is_throttled = False  # it has a rate limit, and its last batch may have left items behind
         self.sent_items = 0
         self.sent_batches = 0
         self.sent_bytes = 0
@@ -368,8 +369,9 @@ class OutgoingLink:
         if batch is not None:
             self.sent_items += outgoing.items
             await self._send(channel, batch)
-        if (rate := self.destination.bytes_per_second) and not outgoing.ended:
-            await asyncio.sleep(_size_bytes(outgoing) / rate)
+        self.is_throttled = bool(self.destination.bytes_per_second) and not outgoing.ended
+        if self.is_throttled:
+            await asyncio.sleep(_size_bytes(outgoing) / self.destination.bytes_per_second)
 
     def _told(self, vector: str) -> str:
         """Return the entries of this database's vector that the receiver may take over.

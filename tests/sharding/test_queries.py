@@ -2,6 +2,7 @@
 
 import json
 import random
+import re
 from concurrent.futures import ThreadPoolExecutor
 from http.client import IncompleteRead
 from urllib.request import urlopen
@@ -214,6 +215,8 @@ def test_random_queries_give_the_results_of_an_unsharded_database(cluster, fille
 )
 def test_a_query_gives_the_result_of_an_unsharded_database(filled, text):
     same(filled, text, QueryParameters=PARAMETERS)
+    for _ in range(2):  # the second count may take the fast path
+        same(filled, re.sub(r" limit \d+(, \d+)?|$", " limit 0", text, count=1), QueryParameters=PARAMETERS)
 
 
 def ids_of(response):

@@ -384,7 +384,7 @@ cdef class DocumentWriter:
             atomic_add32(&self.inside, <uint32_t>-1)
 
     def exempt_versions_before(self, uint64_t ticks):
-        """Versions from before this time that other instances send neither make nor remove revisions. 0: none."""
+        """This instance is being filled since that time, which `rule_of_arrival` heeds. 0: it is complete."""
         cdef Merger* merger = self.enter()
         atomic_store64(&merger.writer.exempt_before, ticks)
         atomic_add32(&self.inside, <uint32_t>-1)

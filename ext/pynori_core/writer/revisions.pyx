@@ -98,9 +98,13 @@ cdef int rule_of_arrival(Writer* writer, uint32_t collection, uint64_t time, Rev
         rule.enabled = True            # or the rule of conflicts would apply
         return OK
     code = rule_of(writer, collection, rule)
-    if code == OK and exempt_before and rule.keep_ticks:
+    if code != OK or not exempt_before:
+        return code
+    if rule.keep_ticks:
         rule.keep_ticks += min64(delay, UINT64_MAX - rule.keep_ticks)
-    return code
+    if rule.removals_max != UINT64_MAX:    # the sender may have made those removals before it sent the others
+        rule.removals_max = 0
+    return OK
 
 
 cdef inline bint rule_keeps(const RevisionRule* rule) noexcept nogil:

@@ -111,7 +111,10 @@ class ShardQuery(AskingQuery):
         """Use a native plan only where it shows that nothing has a score, since it knows no totals."""
         if self._totals.known or not is_sorted_by_index(self._orders):
             return None
-        if may_compare_as_text(ranges_in(self.plan.query.where), self.view.snapshot, self.names, self.values):
+        where = self.plan.query.where
+        if where is not None and searches_vectors(where):  # a count has no scores, but needs the nearest of all shards
+            return None
+        if may_compare_as_text(ranges_in(where), self.view.snapshot, self.names, self.values):
             return None
         found = super()._found_natively(page)
         return found if found is not None and found.total and found.entries is not None else None

@@ -15,13 +15,13 @@ from pynori.runtime.clock import Clock, wire_ticks
 
 
 class FirstCopy(Part):
-    """Tells the writer since when its instance is being filled. Later versions are ordinary writes."""
+    """Tells the writer since when its instance is being filled. A restart or new rules move that time forward."""
 
     def __init__(self, database: Database, record: Record, node_tag: str, clock: Clock) -> None:
         self._database = database
         self._node_tag = node_tag
         self._clock = clock
-        self._rules: tuple[object, object] | None = None  # of revisions, under which the copy runs, if it does
+        self._rules: tuple[object, object] | None = None  # those of revisions; None unless it is being filled
         self.follow(record)
 
     def follow(self, record: Record) -> None:

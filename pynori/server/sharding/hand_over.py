@@ -48,6 +48,7 @@ async def report(opened: OpenDatabase) -> Report:
         vector=vector,
         last_etag=database.last_etag,
         fed={link.destination.name: link.accepted for link in links if link.confirmed_at is not None},
+        is_throttled=any(link.is_throttled and link.accepted < database.last_etag for link in links),
         feed_failures={name: failure for name, failure in failures.items() if failure},
         index_failures={index.name: why for index in opened.indexes.all() if (why := index.failure)},
         document_count=database.document_count(),

@@ -139,3 +139,32 @@ def test_a_write_that_reaches_a_new_shard_late_removes_no_more_revisions_than_it
     advance_until(cluster, lambda: db.status()["LastResharding"])
     assert db.status()["LastResharding"]["Outcome"] == "Completed"
     assert db.ask("GET", "/revisions/count", id=id)["RevisionsCount"] == 4
+
+
+def test_a_new_shard_does_not_repeat_the_removals_of_a_write(cluster):
+    db, (id,) = create(cluster, "AB")
+    db.ask("POST", "/admin/revisions/config", {"Default": {}})
+    for version in range(6):
+        db.store({id: {"Version": version}})
+    rule = {"MinimumRevisionsToKeep": 1, "MaximumRevisionsToDeleteUponDocumentUpdate": 1}
+    db.ask("POST", "/admin/revisions/config", {"Default": rule})
+    with slow_links(5):
+        db.ask("POST", "/admin/resharding/split", name=NAME, shard=0)
+        cluster.wait(1)
+        db.store({id: {"Version": 6}})
+    advance_until(cluster, lambda: db.status()["LastResharding"])
+    assert db.ask("GET", "/revisions/count", id=id)["RevisionsCount"] == 6
+
+
+def test_no_switch_is_tried_while_the_rate_limit_holds_the_copy_back(cluster):
+    db, _ = create(cluster, "AB")
+    for number in range(40):
+        db.store({f"things/{number}": {"Text": "x" * 1_000}})
+    with mock.patch.object(
+        Resharding, "_fence_and_switch", autospec=True, side_effect=Resharding._fence_and_switch
+    ) as fence:
+        db.ask("POST", "/admin/resharding/split", name=NAME, shard=0, bytesPerSecond=4_000)
+        cluster.wait(4)
+        assert db.status()["Resharding"]["WaitingFor"] == "documents are being copied at the rate limit"
+        advance_until(cluster, lambda: db.status()["LastResharding"])
+    assert fence.call_count == 1
