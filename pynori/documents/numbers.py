@@ -63,10 +63,19 @@ def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, 
             size *= 10
         while size > 1 and has_prefix(database, f"{prefix}{high // size}"):
             size //= 10
-        if size == 1 and exists(database, f"{prefix}{high}{suffix}"):
-            return high
+        if size == 1:  # the rest of this hundred is loaded at once, since each look may be a call to another shard
+            size += min(high % 100, high - low)
+            if (taken := _first_taken(database, prefix, suffix, range(high, high - size, -1))) is not None:
+                return taken
         high -= size
     return None
+
+
+def _first_taken(database: NumberedDocuments, prefix: str, suffix: str, numbers: range) -> int | None:
+    ids = [f"{prefix}{number}{suffix}" for number in numbers]
+    if len(ids) > 1 and are_free(database, ids):
+        return None
+    return next((number for number, id in zip(numbers, ids, strict=True) if exists(database, id)), None)
 
 
 def are_free(database: NumberedDocuments, ids: Sequence[str]) -> bool:

@@ -162,7 +162,9 @@ def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: 
         name = feed_name(target, target.members[0])
         failure = report.feed_failures.get(name)
         if report.fed.get(name, -1) < max(0, report.last_etag - (0 if failure else slack_etags)):
-            raise NotReady(f"{target.title} gets no documents: {failure}" if failure else "documents are being copied")
+            if failure:
+                raise NotReady(f"{target.title} gets no documents yet: {failure.removesuffix(' Try again.')}")
+            raise NotReady("documents are being copied")
 
 
 async def _catch_up(shards: Shards, target: Shard, vector: str, wait_s: float) -> None:

@@ -2,9 +2,10 @@
 
 import asyncio
 import random
+from unittest import mock
 
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.documents.numbers import NEAR_TRIES, free_from, last_taken
+from pynori.documents.numbers import NEAR_TRIES, NO_DOCUMENTS, free_from, last_taken
 
 
 def test_among_other_ids() -> None:
@@ -47,3 +48,15 @@ def test_behind_a_long_row() -> None:
         await database.close()
 
     asyncio.run(main())
+
+
+def test_a_free_range_among_similar_ids_takes_few_looks():
+    taken = [f"users/{number}-A" for number in range(1, 2_000)]
+    database = mock.Mock(conflict_count=0)
+    database.head.side_effect = lambda id: id if id in taken else None
+    database.load.side_effect = lambda ids, **options: mock.Mock(found=sum(id in taken for id in ids))
+    database.list_by_prefix.side_effect = lambda prefix, **options: (
+        b"" if any(id.startswith(prefix) for id in taken) else NO_DOCUMENTS
+    )
+    assert last_taken(database, "users/", "-A", 12_000, 12_999) is None
+    assert len(database.method_calls) < 100
