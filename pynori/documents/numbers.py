@@ -64,14 +64,17 @@ def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, 
         while size > 1 and has_prefix(database, f"{prefix}{high // size}"):
             size //= 10
         if size == 1:  # the rest of this hundred is loaded at once, since each look may be a call to another shard
-            size += min(high % 100, high - low)
-            if (taken := _first_taken(database, prefix, suffix, range(high, high - size, -1))) is not None:
+            rest = range(max(low, high - high % 100), high + 1)
+            if (taken := _highest_taken(database, prefix, suffix, rest)) is not None:
                 return taken
+            size = len(rest)
         high -= size
     return None
 
 
-def _first_taken(database: NumberedDocuments, prefix: str, suffix: str, numbers: range) -> int | None:
+def _highest_taken(database: NumberedDocuments, prefix: str, suffix: str, ascending: range) -> int | None:
+    """Return the highest of a few numbers that a document has."""
+    numbers = ascending[::-1]
     ids = [f"{prefix}{number}{suffix}" for number in numbers]
     if len(ids) > 1 and are_free(database, ids):
         return None

@@ -171,6 +171,7 @@ class HeldParts(ABC):
                     await self._drop(held)
 
     async def _give_up(self, held: HeldPart) -> None:
+        """Drop a part whose coordinator was lost with all proofs of a commit, and log that."""
         node = held.stored.transaction.coordinator.node
         text = f"a batch of the lost node {node} is given up, because no node has a receipt of its commit"
         log.warn("sharding", text, db=self._shards.database)

@@ -30,6 +30,7 @@ from pynori.replication.fan_out import FanOut, TargetShard, covers_all_buckets
 from pynori.replication.lineage import Lineage
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
+from pynori.replication.throttle import Throttle
 from pynori.runtime import log
 from pynori.runtime.buckets import bitmap
 from pynori.runtime.clock import Clock
@@ -58,7 +59,7 @@ class Destination:
     successor: str = ""  # the id of a group that replaces this shard, and that the link feeds
     shard_id: str = ""  # the id of the group of a shard in another database, for a link of a `FanOut`
     buckets: bytes | None = field(default=None, repr=False)  # of either group; it gets no other documents
-    bytes_per_second: int = 0  # while the link catches up; 0: no limit
+    bytes_per_second: int = 0  # for all links of this instance that have it, while they catch up; 0: no limit
 
     @property
     def is_within_cluster(self) -> bool:
@@ -96,6 +97,7 @@ class OutgoingLink:
         on_accepted: Callable[[], None],
         tls: ClientTls | None = None,
         lineage: Lineage | None = None,
+        throttle: Throttle | None = None,
     ) -> None:
         """hello makes the first message to the receiver; on_accepted is called when the receiver has accepted more."""
         self.destination = destination
@@ -114,6 +116,7 @@ class OutgoingLink:
         self._hello = hello
         self._tls = tls
         self._lineage = lineage or Lineage(database)
+        self._throttle = throttle or Throttle()
         self._clock = clock
         self._delay = Delay(destination.delay_ms, clock)
         self._on_accepted = on_accepted
@@ -371,7 +374,7 @@ class OutgoingLink:
             await self._send(channel, batch)
         self.is_throttled = bool(self.destination.bytes_per_second) and not outgoing.ended
         if self.is_throttled:
-            await asyncio.sleep(_size_bytes(outgoing) / self.destination.bytes_per_second)
+            await self._throttle.pay(_size_bytes(outgoing), self.destination.bytes_per_second)
 
     def _told(self, vector: str) -> str:
         """Return the entries of this database's vector that the receiver may take over.

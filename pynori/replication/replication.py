@@ -15,6 +15,7 @@ from pynori.replication.incoming import IncomingLink
 from pynori.replication.lineage import Lineage, last_purged
 from pynori.replication.outgoing import INTERNAL, VERSION, Destination, OutgoingLink
 from pynori.replication.resolver import Resolver
+from pynori.replication.throttle import Throttle
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import ClientTls
@@ -45,6 +46,7 @@ class Replication:
         self._introduce = introduce
         self._own = own
         self._tls = tls
+        self._throttle = Throttle()
         self._outgoing: dict[Destination, OutgoingLink] = {}
         self._incoming: dict[str, IncomingLink] = {}  # by id of the instance at the other end
         self._holders: frozenset[str] = frozenset()
@@ -92,8 +94,9 @@ class Replication:
         for destination in wanted:
             if destination not in self._outgoing:
                 link = OutgoingLink(
-                    self._database, destination, self._hello, self._clock, self._accepted, self._tls, self.lineage
-                )
+                    self._database, destination, self._hello, self._clock, self._accepted, self._tls, self.lineage,
+                    self._throttle,
+                )  # fmt: skip
                 self._outgoing[destination] = link
         self._pause_links()
 

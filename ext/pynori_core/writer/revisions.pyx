@@ -87,7 +87,7 @@ cdef int rule_of_arrival(Writer* writer, uint32_t collection, uint64_t time, Rev
     """The rule for a version that another instance has written at a time.
 
     While this instance is being filled, a version from before that began makes and removes no revisions. A later one
-    may arrive long after its write, so ages count as they did then.
+    may arrive long after its write, so ages count as they did then, and a limited number of removals is not repeated.
     """
     cdef uint64_t exempt_before = atomic_load64(&writer.exempt_before)
     cdef uint64_t delay = writer.now - min64(writer.now, time)

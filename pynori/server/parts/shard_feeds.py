@@ -31,10 +31,9 @@ def feeds(shard_map: ShardMap, name: str, node: str, urls: Mapping[str, str]) ->
         return [_destination(shard, tag, urls, 0) for shard, tag in receivers]
     if shard_map.resharding is None or own not in shard_map.sources or own.members[0] != node:
         return []
-    link_count = sum(len(targets_of(shard_map, source)) for source in shard_map.sources)
     rate = shard_map.resharding["BytesPerSecond"]
-    rate_of_link = max(1, rate // link_count) if rate and link_count else 0
-    return [_destination(target, target.members[0], urls, rate_of_link) for target in targets_of(shard_map, own)]
+    own_rate = max(1, rate // len(shard_map.sources)) if rate else 0
+    return [_destination(target, target.members[0], urls, own_rate) for target in targets_of(shard_map, own)]
 
 
 def move_rate(record: Record, node: str) -> int:

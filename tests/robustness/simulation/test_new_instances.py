@@ -168,3 +168,29 @@ def test_no_switch_is_tried_while_the_rate_limit_holds_the_copy_back(cluster):
         assert db.status()["Resharding"]["WaitingFor"] == "documents are being copied at the rate limit"
         advance_until(cluster, lambda: db.status()["LastResharding"])
     assert fence.call_count == 1
+
+
+@pytest.mark.parametrize("document_count", [4, 1_000])
+def test_a_copy_catches_up_with_writes_below_its_limit_that_all_go_to_one_new_shard(cluster, document_count):
+    db, _ = create(cluster, "AB")
+
+    def write(number):
+        db.store({f"things/{number % document_count}$one": {"Text": "x" * 6_000}})
+
+    for number in range(8):
+        write(number)
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=4, bytesPerSecond=36_000)
+    for number in range(8, 80):
+        write(number)
+        cluster.wait(0.25)
+    assert db.status()["LastResharding"]["Outcome"] == "Completed"
+
+
+def test_the_links_to_several_new_shards_keep_the_limit_together(cluster):
+    db, _ = create(cluster, "AB")
+    for number in range(100):
+        db.store({f"things/{number}": {"Text": "x" * 1_000}})
+    began = cluster.time.now
+    db.ask("POST", "/admin/resharding/divide", name=NAME, shards=4, bytesPerSecond=4_000)
+    advance_until(cluster, lambda: db.status()["LastResharding"])
+    assert 15 < cluster.time.now - began < 35

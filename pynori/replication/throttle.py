@@ -1,0 +1,19 @@
+"""Keeps the links of one instance below a rate together, so that an idle link leaves its share to a busy one."""
+
+from __future__ import annotations
+
+import asyncio
+
+
+class Throttle:
+    """The budget of the links that have the same rate limit. Belongs to one event loop."""
+
+    def __init__(self) -> None:
+        self._spent_until: dict[int, float] = {}  # by the rate, in the time of the event loop
+
+    async def pay(self, size_bytes: int, bytes_per_second: int) -> None:
+        """Return when the rate has made up for these bytes, and for those that other links have sent before."""
+        now = asyncio.get_running_loop().time()
+        until = max(now, self._spent_until.get(bytes_per_second, now)) + size_bytes / bytes_per_second
+        self._spent_until[bytes_per_second] = until
+        await asyncio.sleep(until - now)
