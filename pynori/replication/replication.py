@@ -88,15 +88,14 @@ class Replication:
         self.resolver.follow(rules)
         wanted = dict.fromkeys(destinations)
         self._keep_deletions_for(frozenset(receivers))
+        self._throttle.keep_only({destination.bytes_per_second for destination in wanted})
         for destination in [each for each in self._outgoing if each not in wanted]:
             link = self._outgoing.pop(destination)
             self._tasks.start(f"end of the link to {destination.name}", self._end(link))
         for destination in wanted:
             if destination not in self._outgoing:
-                link = OutgoingLink(
-                    self._database, destination, self._hello, self._clock, self._accepted, self._tls, self.lineage,
-                    self._throttle,
-                )  # fmt: skip
+                shared = (self._tls, self.lineage, self._throttle)
+                link = OutgoingLink(self._database, destination, self._hello, self._clock, self._accepted, *shared)
                 self._outgoing[destination] = link
         self._pause_links()
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Container
 
 
 class Throttle:
@@ -10,6 +11,10 @@ class Throttle:
 
     def __init__(self) -> None:
         self._spent_until: dict[int, float] = {}  # by the rate, in the time of the event loop
+
+    def keep_only(self, rates: Container[int]) -> None:
+        """Forget what the links with any other rate have sent, so that it does not delay a later copy."""
+        self._spent_until = {rate: until for rate, until in self._spent_until.items() if rate in rates}
 
     async def pay(self, size_bytes: int, bytes_per_second: int) -> None:
         """Return when the rate has made up for these bytes, and for those that other links have sent before."""

@@ -194,3 +194,19 @@ def test_the_links_to_several_new_shards_keep_the_limit_together(cluster):
     db.ask("POST", "/admin/resharding/divide", name=NAME, shards=4, bytesPerSecond=4_000)
     advance_until(cluster, lambda: db.status()["LastResharding"])
     assert 15 < cluster.time.now - began < 35
+
+
+def test_what_a_cancelled_copy_has_sent_does_not_delay_the_next_one(cluster):
+    db, (id,) = create(cluster, "AB")
+    db.store({id: {"Text": "x" * 200_000}})
+    for number in range(10):
+        db.store({f"small/{number}": {"Text": "x" * 300}})
+    db.ask("POST", "/admin/resharding/split", name=NAME, shard=0, bytesPerSecond=1_000)
+    cluster.wait(3)
+    db.ask("POST", "/admin/resharding/cancel", name=NAME)
+    db.save({"Type": "DELETE", "Id": id})
+    cluster.wait(3)
+
+    db.ask("POST", "/admin/resharding/split", name=NAME, shard=0, bytesPerSecond=1_000)
+    cluster.wait(20)
+    assert db.status()["LastResharding"]["Outcome"] == "Completed"
