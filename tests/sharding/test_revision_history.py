@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.sharding.databases import put
 from tests.sharding.test_subscriptions import drain, subscribe
 from tests.waiting import wait_until
 
@@ -16,13 +17,20 @@ def revision_counts(db):
     return [db.ask("GET", "/revisions/count", id=id)["RevisionsCount"] for id in IDS]
 
 
+def save_on_all_members(db, command):
+    """A member that got a write only after the next change of the rules would apply the new ones to it."""
+    wait = {"waitForReplicasTimeout": "00:01:00", "numberOfReplicasToWaitFor": "majority"}  # of two, that is both
+    db.ask("POST", "/bulk_docs", {"Commands": [command]}, **wait)
+
+
 def write_history(db, strict_rule):
-    db.store({IDS[0]: {}})
+    save_on_all_members(db, put(IDS[0], {}))
     configure(db)
     for version in range(4):
         db.store({id: {"Version": version} for id in IDS[1:]})
-    db.save({"Type": "DELETE", "Id": IDS[2]})
+    save_on_all_members(db, {"Type": "DELETE", "Id": IDS[2]})
     configure(db, **strict_rule)
+    assert revision_counts(db) == [0, 4, 5]
 
 
 @pytest.mark.parametrize(
