@@ -15,6 +15,7 @@ import pytest
 from click.testing import CliRunner
 
 from pynori import limits
+from pynori.cdc import pgoutput
 from pynori.cli.etl import command
 from pynori.client.http import RequestFailed
 from pynori.server.tasks.etl.script_pipeline import ScriptPipeline
@@ -575,6 +576,29 @@ def test_a_cdc_sink(db, sink):
     sink.sql("update lines set n = 0 where id = 40")
     report = verify(db, name="legacy")
     assert (report["Outcome"], list(report["ById"])) == ("Incomplete", ["Orders/20"])
+
+
+def test_a_repair_waits_for_a_cdc_sink_that_is_about_to_follow_its_source(db, sink, monkeypatch):
+    is_repairing = threading.Event()
+    plain_start, plain_repair = pgoutput.start, captured.CapturedComparison.repair
+
+    def start(*arguments):
+        is_repairing.wait(2)  # a verification first waits for the stream if another database has written to the WAL
+        threading.Event().wait(0.2)
+        plain_start(*arguments)
+
+    def repair(*arguments):
+        is_repairing.set()
+        return plain_repair(*arguments)
+
+    monkeypatch.setattr(pgoutput, "start", start)
+    monkeypatch.setattr(captured.CapturedComparison, "repair", repair)
+    sink.sql(SHOP)
+    sink.define(root("orders", "id price"))
+    wait_until(lambda: len(sink.documents("Orders/")) == 20)
+    db.delete("Orders/2")
+    report = verify(db, "--repair", name="legacy")
+    assert (list(report["ById"]), unrepaired(report)) == (["Orders/2"], {})
 
 
 def test_a_cdc_sink_with_scripts_and_keys_that_differ_in_case(db, sink):

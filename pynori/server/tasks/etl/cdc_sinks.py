@@ -41,6 +41,9 @@ from pynori.sql.connections import require_driver
 from pynori.sql.postgresql import Session
 from pynori.text.filters import lower
 
+STREAM_START_S_MAX = 10.0  # a repair waits this long for a running task to begin its stream
+STREAM_LOOK_S = 0.02
+
 STATE_NAME = "StateName"  # a field of a definition: the name of its state document, if the task was renamed
 _ORPHANS_COUNTED_MAX = 100_000  # of one collection
 _STALE_ADVICE = (
@@ -209,6 +212,10 @@ class CdcSink(Pipeline):
 
     async def refresh(self, documents: list[tuple[str, Key]]) -> None:
         """Have the stream read documents, given by collection and key, from the source again. Raises: Unavailable."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(STREAM_START_S_MAX):  # it has caught up as soon as its load has ended
+                while self._is_running and self._activity.phase != "streaming":
+                    await asyncio.sleep(STREAM_LOOK_S)
         if not self._is_running or self._activity.phase != "streaming":
             raise Unavailable("the task is not following its source")
         done: Future[None] = Future()
