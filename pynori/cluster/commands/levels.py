@@ -1,4 +1,4 @@
-"""Records in the state that the log has entries of level 4, so that no node of an earlier level is added."""
+"""Records in the state the highest level of the log's entries, so that no node of an earlier level is added."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from typing import Final
 from pynori.cluster.commands.view import View
 from pynori.errors import OperationFailed
 
-LEVEL: Final = 4
+LEVEL: Final = 4  # of version 0.3.0, the first that records its level
+LEVEL_5: Final = 5  # of version 0.4.0
 SCHEMAS_LEVEL: Final = 4  # of the nodes that enforce schemas
 KEY: Final = "level"  # in the table `cluster`
 
@@ -18,7 +19,7 @@ def check_newcomer(used_level: int, level: int, url: str) -> None:
         raise OperationFailed(f"the node at {url} runs an older version than this cluster. Upgrade it first.")
 
 
-def note_level(view: View) -> None:
-    """Note that the entry which is being applied needs LEVEL."""
-    if (view.get("cluster", KEY) or 0) < LEVEL:
-        view.put("cluster", KEY, LEVEL)
+def note_level(view: View, level: int = LEVEL) -> None:
+    """Note that the entry which is being applied needs a level."""
+    if (view.get("cluster", KEY) or 0) < level:
+        view.put("cluster", KEY, level)

@@ -56,7 +56,7 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
 
 # The feature level of this version: which commands, tasks and frames it knows. A hello without one has level 1.
-LEVEL = 4
+LEVEL = levels.LEVEL_5
 P = ParamSpec("P")
 
 
@@ -355,10 +355,10 @@ class ClusterState(Replica):
                 except OSError as error:
                     log.warn("cluster", f"what this node knows of the others cannot be stored: {error}")
 
-    def were_all_upgraded(self) -> bool:
-        """Return whether each other node had level 4 when it last spoke, also before this start."""
+    def were_all_upgraded(self, level: int = levels.LEVEL) -> bool:
+        """Return whether each other node had a level when it last spoke, also before this start."""
         others = {node["id"] for node in topology.nodes(self.topology).values()} - {self.driver.node_id}
-        return all(max(self.used_level, self._notes.levels.get(node_id, 0)) >= levels.LEVEL for node_id in others)
+        return all(max(self.used_level, self._notes.levels.get(node_id, 0)) >= level for node_id in others)
 
     def _hear_of_reboot(self, node_id: int) -> None:
         if not self.were_all_upgraded():
