@@ -113,8 +113,11 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("KV_VALUE_SIZE_BYTES_MAX", "a value of the key-value service", "Split the value."),
         Limit("RPC_BATCH_KEYS_MAX", "keys of a batch of the key-value service", "Send several batches."),
         Limit("CONNECTIONS_MAX", "open connections", "Let clients share connections."),
+        Limit("CONNECTION_WAIT_MS", "the wait of a connection for a place", "Raise the limit of open files."),
         Limit(
-            "HANDSHAKES_MAX", "TLS handshakes in progress; the oldest is closed", "Let clients keep their connections."
+            "HANDSHAKES_MAX",
+            "TLS handshakes in progress; further connections wait",
+            "Let clients keep their connections.",
         ),
         Limit("HANDSHAKE_TIMEOUT_MS", "the time for a TLS handshake", "Look for a slow client or network."),
         Limit("HANDSHAKE_SIZE_BYTES_MAX", "what a client sends in a TLS handshake", "Send a shorter chain."),

@@ -1,4 +1,4 @@
-"""The connections of one gRPC address together: their number, the pings that find dead ones, and an orderly stop."""
+"""The connections of one gRPC address together: the pings that find dead ones, and an orderly stop."""
 
 from __future__ import annotations
 
@@ -22,9 +22,8 @@ class RpcServer(Shared):
         self._ticker: asyncio.TimerHandle | None = None
 
     def opened(self, connection: Connection) -> None:
-        if self.is_stopping or len(self.connections) >= limits.CONNECTIONS_MAX:
-            full = f"the server has reached CONNECTIONS_MAX ({limits.CONNECTIONS_MAX}) open connections"
-            connection.transport.write(refusal_frame(b"the server is stopping" if self.is_stopping else full.encode()))
+        if self.is_stopping:
+            connection.transport.write(refusal_frame(b"the server is stopping"))
             connection.transport.close()
             connection.close()
             return

@@ -46,16 +46,11 @@ def test_a_stranger_is_not_parsed(node: Node) -> None:
     client.connection.close()
 
 
-def test_strangers_take_no_room(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The oldest silent stranger makes room, and the last one has its time."""
-    monkeypatch.setattr(limits, "STRANGERS_MAX", 1)
-    wait_until(lambda: not node.listener.door.strangers)
-    first, second = Client(node, None), Client(node, None)
-    first.connection.connect()
-    wait_until(lambda: node.listener.door.strangers)
+def test_a_refused_stranger_is_cut_after_its_time(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "STRANGER_TIME_MS", 1)
-    second.connection.connect()
-    assert is_cut(first) and is_cut(second)
+    stranger = Client(node, None)
+    stranger.connection.connect()
+    assert is_cut(stranger)
 
 
 @pytest.mark.parametrize(

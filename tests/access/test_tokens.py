@@ -183,7 +183,7 @@ def test_a_token_authenticates_one_request(node: Node) -> None:
     assert results[0]["StatusCode"] == 403
 
 
-def test_strangers_get_little(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_strangers_get_little(node: Node) -> None:
     """A body is refused before it is sent, a worker is not served, and silent connections are few and brief."""
     for start, status in (
         (f"PUT {READ} HTTP/1.1\r\nHost: a\r\nContent-Length: 9000000\r\nExpect: 100-continue\r\n\r\n", b"401"),
@@ -197,14 +197,23 @@ def test_strangers_get_little(node: Node, monkeypatch: pytest.MonkeyPatch) -> No
     before = set(strangers)
     known.call("GET", "/studio/index.html")
     assert set(strangers) <= before
-    first, second = Client(node, None), Client(node, None)
-    first.call("GET", "/studio/index.html")
-    monkeypatch.setattr(limits, "STRANGERS_MAX", len(strangers))
-    oldest = next(iter(strangers))
+    stranger = Client(node, None)
+    stranger.call("GET", "/studio/index.html")
+    assert set(strangers) - before
+
+
+def test_a_pool_that_connects_in_advance_is_served(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Neither their number nor their age cuts connections that have not sent a request yet."""
     monkeypatch.setattr(limits, "STRANGER_TIME_MS", 1)
-    second.connection.connect()
-    assert is_cut(second) and oldest not in strangers
-    known.call("GET", READ)
+    token = node.bearer(own="Read").token
+    context = node.certificates.context(None)
+    pool = [http.client.HTTPSConnection("127.0.0.1", node.listener.address.port, context=context) for _ in range(300)]
+    for connection in pool:
+        connection.connect()
+    for connection in pool:
+        with closing(connection):
+            connection.request("GET", READ, headers={"Authorization": f"Bearer {token}"})
+            assert connection.getresponse().status == 200
 
 
 def test_a_revocation_ends_what_is_in_progress(node: Node) -> None:

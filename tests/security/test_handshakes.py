@@ -215,14 +215,12 @@ def test_nodes_see_their_certificate_and_nobody_renegotiates(certificates: Certi
 
 
 def test_handshakes_are_bounded(certificates: Certificates, monkeypatch: pytest.MonkeyPatch) -> None:
-    """By number, where the oldest makes room; by size; by time."""
-    monkeypatch.setattr(limits, "HANDSHAKES_MAX", 2)
+    """By size and by time. The budget of connections bounds their number."""
     monkeypatch.setattr(limits, "HANDSHAKE_TIMEOUT_MS", 600_000)
 
     def client(connect: Connect) -> None:
-        with connect() as oldest, connect():
+        with connect(), connect():
             assert exchange(connect(), certificates.context(None)) == b"hello"
-            assert oldest.recv(1) == b""
         for size in (120_000, 1_000_000):  # OpenSSL itself would wait for the rest of the first
             record = b"\x16\x03\x01\x40\x00" + (b"\x01" + size.to_bytes(3)).ljust(16_384, b"\0")
             with connect() as large:

@@ -23,6 +23,7 @@ from pynori.errors import Forbidden, PynoriError
 from pynori.http.authentication.callers import identify
 from pynori.http.core.access import Caller
 from pynori.http.core.audit import about_caller, address_of
+from pynori.runtime.net.connection_budget import ConnectionBudget
 from pynori.security.clients import client_certificate
 from pynori.server.server import Server
 
@@ -54,11 +55,18 @@ class Holder:
 class Door:
     """connect: makes the protocol of a known caller. answer: the last bytes for anybody else."""
 
-    def __init__(self, server: Server, connect: Callable[[], Connection], answer: Callable[[Forbidden], bytes]) -> None:
+    def __init__(
+        self,
+        server: Server,
+        budget: ConnectionBudget,
+        connect: Callable[[], Connection],
+        answer: Callable[[Forbidden], bytes],
+    ) -> None:
         assert server.tls is not None
         self.server = server
+        self.budget = budget
         self.answer = answer
-        self.strangers: dict[Arrival, None] = {}  # the oldest first
+        self.strangers: set[Arrival] = set()
         self.connect_for_tokens: Callable[[], asyncio.Protocol] | None = None  # None: this address takes no tokens
         self._connect = connect
         self._holders: dict[bytes, Holder] = {}
@@ -163,9 +171,8 @@ class Arrival(asyncio.Protocol):
         try:
             door.let_in(self._transport)
         except Forbidden as refusal:
-            if len(door.strangers) >= limits.STRANGERS_MAX:
-                next(iter(door.strangers)).cut()
-            door.strangers[self] = None
+            door.strangers.add(self)
+            door.budget.hold(transport, limits.CONNECTION_IDLE_MS_MIN / 1_000, self.cut)
             self._timer = loop.call_later(limits.STRANGER_TIME_MS / 1_000, self.cut)
             driver = door.server.state.driver
             if driver.is_alone or driver.is_cut_off or transport.get_extra_info("peer_certificate") is None:
@@ -219,7 +226,8 @@ class Arrival(asyncio.Protocol):
         self._forget()
 
     def _forget(self) -> None:
-        self._door.strangers.pop(self, None)
+        self._door.strangers.discard(self)
+        self._door.budget.release(self._transport)
         self._timer.cancel()
         if self._catching_up is not None:
             self._catching_up.cancel()

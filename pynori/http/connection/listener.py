@@ -44,12 +44,20 @@ from pynori.http.core.shapes import error_response
 from pynori.http.core.stopping import StoredWaits
 from pynori.http.routes import ROUTES
 from pynori.http.sharded.table import register_calls
-from pynori.limits import BUDGET_PARTS, COLD_WAIT_MS_MAX, COMPRESSED_SIZE_BYTES_MIN, DATABASES_MAX, SHUTDOWN_RESPONSE_MS
+from pynori.limits import (
+    BUDGET_PARTS,
+    COLD_WAIT_MS_MAX,
+    COMPRESSED_SIZE_BYTES_MIN,
+    CONNECTION_IDLE_MS_MIN,
+    DATABASES_MAX,
+    SHUTDOWN_RESPONSE_MS,
+)
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.locking import OwningThread
 from pynori.runtime.metrics import DURATION_BOUNDS_MS
 from pynori.runtime.net import sockets
 from pynori.runtime.net.address import Address
+from pynori.runtime.net.connection_budget import Closable, ConnectionBudget, Entrance
 from pynori.runtime.net.tls import Handshakes
 from pynori.runtime.scheduling.gates import Gate
 from pynori.runtime.scheduling.memory_budget import Budget
@@ -61,6 +69,12 @@ if TYPE_CHECKING:
     from pynori.http.connection.authentication import Door
 
 NOT_TLS = "this server requires TLS. Use an https address and a client certificate."
+CHANNEL_PATH = "/cluster/channel"
+PROBE_PATHS = ("/health/quick", "/healthz", "/livez", "/readyz")
+# How the requests of other nodes and of probes begin. They are served when clients have taken all places.
+URGENT_STARTS = tuple(
+    f"{method} {path}".encode() for method in ("GET", "HEAD") for path in (CHANNEL_PATH, *PROBE_PATHS)
+)
 OVERLOADED = (
     status_line(503) + b"Retry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n"
     b"Raven-Server-Version: %b\r\n\r\n" % SERVER_VERSION.encode("ascii")
@@ -80,10 +94,12 @@ class _Deaf(asyncio.Protocol):
 class Listener:
     """All connections of one listening socket, and what they share.
 
-    A server's further listeners share the transport of its `main` one. The last of them to be closed closes it.
+    A server's further listeners share the transport and the budget of connections of its `main` one. The last of them
+    to be closed closes both.
     """
 
     address: Address  # with the port that was bound, after `start`
+    is_reserved = False  # whether it is served from the spare files when the other addresses have taken all places
 
     def __init__(self, server: Server, router: Router, limits: ListenerLimits, main: Listener | None = None) -> None:
         self.server = server
@@ -109,7 +125,8 @@ class Listener:
         self.token_watch: TokenWatch | None = None if main is None else main.token_watch  # of a secured server
         self._is_main = main is None
         self.audit: AuditLog | None = None
-        self.refused = 0  # connections above the limit
+        self.budget: ConnectionBudget = ConnectionBudget(self._count_sockets) if main is None else main.budget
+        self.budget.idle_sources.append(self._list_idle)
         self._given_away = WeakSet[asyncio.Transport]()  # to protocols that are not HTTP
         self._requests_ended = 0  # requests of connections that are gone
         self._clock = SystemClock()
@@ -130,14 +147,21 @@ class Listener:
         if address.is_secure and self.server.tls is not None:
             from pynori.http.connection.authentication import Door
 
-            self.door = Door(self.server, partial(Connection, self), self.last_answer)
+            self.door = Door(self.server, self.budget, partial(Connection, self), self.last_answer)
             if self._is_main:
                 self.token_watch = TokenWatch(self.server)
                 self.door.connect_for_tokens = partial(TokenConnection, self, self.token_watch)
             accept = self.door.arrival
-            self.handshakes = Handshakes(self.server.tls.choose_context, self.last_answer(BadRequest(NOT_TLS)))
+            self.handshakes = Handshakes(
+                self.server.tls.choose_context, self.last_answer(BadRequest(NOT_TLS)), self.budget
+            )
             self.server.metrics.add_source(self._handshake_families)
-        await self._listen(address, accept)
+        await self._listen(address, self._admitting(accept))
+
+    def _admitting(self, accept: Callable[[], asyncio.Protocol]) -> Callable[[], asyncio.Protocol]:
+        """Return what makes the protocol of an HTTP connection, which is that of `accept` once it has a place."""
+        entrance = Entrance(accept, self._too_many, self._is_full, self._list_idle, URGENT_STARTS, self.is_reserved)
+        return partial(self.budget.admit, entrance)
 
     async def _listen(self, address: Address, accept: Callable[[], asyncio.Protocol]) -> None:
         if self.network is None and (self.limits.has_rounds or self.secured):
@@ -146,7 +170,9 @@ class Listener:
             self._network_users.add(self)
             self.shared.transport_codings = self.network.codings
         try:
-            self.address, listening = await sockets.listen(address, accept, self.handshakes, self.network)
+            self.address, listening = await sockets.listen(
+                address, accept, self.handshakes, self.network, self._may_accept
+            )
         except BaseException:
             self.close()
             raise
@@ -155,8 +181,8 @@ class Listener:
     async def listen_for_proxies(self, address: Address) -> Address:
         """Also serve the declared proxies at an address without TLS, and return it with the port that was bound."""
         assert self.token_watch is not None
-        accept = partial(ProxyConnection, self, self.token_watch)
-        bound_address, listening = await sockets.listen(address, accept, None, self.network)
+        accept = self._admitting(partial(ProxyConnection, self, self.token_watch))
+        bound_address, listening = await sockets.listen(address, accept, None, self.network, self._may_accept)
         self._sockets.append(listening)
         return bound_address
 
@@ -216,6 +242,8 @@ class Listener:
         for transport in self._given_away:
             transport.abort()
         self._network_users.discard(self)
+        if not self._network_users:
+            self.budget.close()
         if self.network is not None and not self._network_users:
             self.network.close()
         self._ticker.cancel()
@@ -223,9 +251,8 @@ class Listener:
     def opened(self, connection: Connection) -> None:
         transport = connection.transport
         assert transport is not None
-        if self.shared.draining or len(self.connections) >= self.limits.connections_max:
-            self.refused += 1
-            transport.write(OVERLOADED if self.shared.draining else self._too_many())
+        if self.shared.draining:
+            transport.write(OVERLOADED)
             connection.closing = True
             transport.close()
             return
@@ -235,9 +262,46 @@ class Listener:
         if self._is_frozen:
             transport.set_protocol(_Deaf(connection))
 
+    def _count_sockets(self) -> int:
+        return len(self.connections) if self.network is None else self.network.socket_count
+
+    def _may_accept(self) -> bool:
+        return self.budget.may_accept(self.is_reserved)
+
+    def _is_full(self) -> bool:
+        return len(self.connections) >= self.limits.connections_max
+
+    def _list_idle(self) -> Iterator[Closable]:
+        """Yield the connections that can give up their places without a loss for a known client."""
+        strangers = {} if self.token_watch is None else self.token_watch.strangers
+        for connection in self.connections:
+            transport = connection.transport
+            if transport is None or connection.closing:
+                continue
+            since = strangers.get(transport)
+            if since is None and connection.idle and not transport.get_write_buffer_size():
+                since = connection.active_at
+            if since is not None:
+                yield Closable(since + CONNECTION_IDLE_MS_MIN / 1_000, partial(self._turn_away, connection))
+
+    def _turn_away(self, connection: Connection) -> None:
+        """Close a connection. A request that is just on its way gets 503, which says that it was not run."""
+        assert connection.transport is not None
+        connection.release_held()
+        if connection.current is None:
+            connection.transport.write(self._too_many())
+        connection.closing = True
+        connection.abort()
+        self.lost(connection)
+
     def _too_many(self) -> bytes:
-        count = self.limits.connections_max
-        return self.last_answer(Overloaded(f"the server has reached CONNECTIONS_MAX ({count}) open connections"))
+        return self.last_answer(Overloaded(self.describe_shortage(self._is_full())))
+
+    def describe_shortage(self, is_full: bool) -> str:
+        """Say why a connection is turned away. `is_full`: its protocol has CONNECTIONS_MAX connections."""
+        if is_full:
+            return f"the server has reached CONNECTIONS_MAX ({self.limits.connections_max}) open connections"
+        return "the server has no room for another connection within its limits. Try again."
 
     def last_answer(self, error: PynoriError) -> bytes:
         refusal = error_response(error, "")
@@ -278,6 +342,8 @@ class Listener:
         self.shared.heads.clear()
         for connection in list(self.connections):
             check_time(connection, self.limits, now)
+        if self._is_main:
+            self.budget.review()
         if self.gates:
             self.server.databases.tenants.gates.keep(
                 lambda name: name in self.sharded or self.server.state.records.has(name)
@@ -382,6 +448,8 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     await listener.start(address)
     if listener.network is not None:
         server.metrics.add_source(partial(network_families, listener.network))
+    server.metrics.add_source(listener.budget.families)
+    server.databases.loading.free_files = listener.budget.free_files
     server.databases.loading.users.append(listener.databases_in_use)
     return listener
 

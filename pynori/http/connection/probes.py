@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from pynori import limits
 from pynori.http.connection.deadlines import ListenerLimits
-from pynori.http.connection.listener import Listener
+from pynori.http.connection.listener import PROBE_PATHS, Listener
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Route
 from pynori.http.core.router import Router
@@ -15,13 +15,14 @@ from pynori.http.handlers import monitoring
 from pynori.http.routes import ROUTES
 from pynori.runtime.net.address import Address
 
-QUICK = ("/health/quick", "/healthz", "/livez", "/readyz")
 DETAILS = ("/health", "/metrics")  # they name databases
 
 
 class _ProbeListener(Listener):
+    is_reserved = True
+
     def __init__(self, main: Listener) -> None:
-        paths = QUICK + DETAILS if main.server.settings.health_details else QUICK
+        paths = PROBE_PATHS + DETAILS if main.server.settings.health_details else PROBE_PATHS
         routes = [route for route in ROUTES if route.path in paths and route.path != "/health"]
         if "/health" in paths:
             routes.append(Route("GET", "/health", monitoring.without_causes, Permission.NONE))

@@ -1,7 +1,8 @@
 """Follows the connections, of HTTP and of gRPC, whose requests are authenticated by tokens.
 
-It ends the work of tokens that were revoked or have expired. It bounds the strangers: connections that have not shown
-a valid token yet, or whose last token is no longer valid.
+It ends the work of tokens that were revoked or have expired. It also knows the strangers: connections that have not
+shown a valid token yet, or whose last token is no longer valid. However active they are, they give up their places in
+the budget of connections to others. Only the second kind is cut after a time.
 """
 
 from __future__ import annotations
@@ -33,7 +34,8 @@ class TokenWatch:
     def __init__(self, server: Server) -> None:
         self.callers = TokenCallers(server)
         self.proxies = Proxies(server.settings.proxy_addresses or ())
-        self.strangers: dict[asyncio.Transport, asyncio.TimerHandle] = {}  # the oldest first
+        self.strangers: dict[asyncio.BaseTransport, float] = {}  # since when, by the loop's clock
+        self._timers: dict[asyncio.Transport, asyncio.TimerHandle] = {}  # of those that have lost their token
         self._server = server
         self._connections: dict[Followed, asyncio.Transport] = {}  # also those that have left HTTP
         self._last_callers: dict[Followed, Caller] = {}
@@ -42,19 +44,19 @@ class TokenWatch:
         self._tick()
 
     def follow(self, connection: Followed, transport: asyncio.Transport, is_proxy: bool) -> None:
-        """Follow a new connection. Unless it is that of a proxy, it is cut if it shows no valid token in time."""
+        """Follow a new connection. Unless it is that of a proxy, it is a stranger until it shows a valid token."""
         self._connections[connection] = transport
         if is_proxy:
             self._of_proxies.add(connection)
         else:
-            self._add_stranger(transport)
+            self.strangers[transport] = asyncio.get_running_loop().time()
 
     def forget(self, connection: Followed) -> None:
         """Forget a connection that was lost."""
         self._last_callers.pop(connection, None)
         self._of_proxies.discard(connection)
         if (transport := self._connections.pop(connection, None)) is not None:
-            self._stop_timer(transport)
+            self._forget_stranger(transport)
 
     def accept(self, connection: Followed, caller: Caller) -> None:
         """Note that a connection has shown a valid token."""
@@ -62,7 +64,7 @@ class TokenWatch:
             return
         if (transport := self._connections.get(connection)) is not None:
             self._last_callers[connection] = caller
-            self._stop_timer(transport)
+            self._forget_stranger(transport)
         self.record(caller, outcome="accepted")
 
     def record(self, caller: Caller, **fields: str) -> None:
@@ -72,21 +74,21 @@ class TokenWatch:
     def close(self) -> None:
         self._ticker.cancel()
         self._connections.clear()
-        for transport in list(self.strangers):
+        for transport in list(self._timers):
             self._cut_stranger(transport)
 
-    def _add_stranger(self, transport: asyncio.Transport) -> None:
-        if len(self.strangers) >= limits.STRANGERS_MAX:
-            self._cut_stranger(next(iter(self.strangers)))
+    def _cut_later(self, transport: asyncio.Transport) -> None:
         loop = asyncio.get_running_loop()
-        self.strangers[transport] = loop.call_later(limits.STRANGER_TIME_MS / 1_000, self._cut_stranger, transport)
+        self.strangers[transport] = loop.time()
+        self._timers[transport] = loop.call_later(limits.STRANGER_TIME_MS / 1_000, self._cut_stranger, transport)
 
-    def _stop_timer(self, transport: asyncio.Transport) -> None:
-        if (timer := self.strangers.pop(transport, None)) is not None:
+    def _forget_stranger(self, transport: asyncio.Transport) -> None:
+        self.strangers.pop(transport, None)
+        if (timer := self._timers.pop(transport, None)) is not None:
             timer.cancel()
 
     def _cut_stranger(self, transport: asyncio.Transport) -> None:
-        self._stop_timer(transport)
+        self._forget_stranger(transport)
         transport.abort()
 
     def _review(self) -> None:
@@ -97,7 +99,7 @@ class TokenWatch:
             is_in_use = connection.review()
             if not is_in_use and self._has_lost_its_token(connection):
                 del self._last_callers[connection]
-                self._add_stranger(transport)
+                self._cut_later(transport)
 
     def _has_lost_its_token(self, connection: Followed) -> bool:
         caller = self._last_callers.get(connection)

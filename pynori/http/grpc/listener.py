@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, cast
 from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori import limits
-from pynori.http.connection.listener import Listener
+from pynori.http.connection.listener import CHANNEL_PATH, Listener
 from pynori.http.connection.protocol import Connection
 from pynori.http.core.router import Router
 from pynori.http.grpc.admin import admin_routes
@@ -24,12 +24,14 @@ from pynori.http.grpc.namespaces import NamespaceMethods
 from pynori.http.grpc.token_calls import TokenCallConnection
 from pynori.http.grpc.watches import Watches
 from pynori.rpc import methods
+from pynori.rpc.connection import Connection as RpcConnection
 from pynori.rpc.health import health_routes
 from pynori.rpc.library import require_library
 from pynori.rpc.reflection import with_reflection
 from pynori.rpc.server import RpcServer
 from pynori.rpc.status import TLS_REQUIRED, refusal_frame
 from pynori.runtime.net.address import Address
+from pynori.runtime.net.connection_budget import Closable, ConnectionBudget, Entrance
 from pynori.runtime.net.tls import Handshakes
 
 if TYPE_CHECKING:
@@ -37,7 +39,6 @@ if TYPE_CHECKING:
 
 __all__ = ["RpcListener", "listen_for_rpc", "require_library"]
 
-CHANNEL_PATH = "/cluster/channel"
 PREFACE = b"PRI"  # how HTTP/2 begins
 SERVICES = (methods.KV, methods.NAMESPACES, methods.LOCKS, methods.META, methods.ADMIN)
 Accept = Callable[[], asyncio.Protocol]
@@ -63,7 +64,8 @@ class RpcListener(Listener):
             *health_routes(SERVICES, self._is_ready),
         ]
         self.rpc = RpcServer(with_reflection(routes), main.bodies.size_bytes)
-        self.newcomers: dict[_Newcomer, None] = {}  # the oldest first
+        self.newcomers: set[_Newcomer] = set()
+        self.budget.idle_sources.append(self._list_idle_rpc)
         self._rpc_door: Door | None = None
         server.state.listen(lambda changed: self._identify())
         self._identify()
@@ -79,13 +81,15 @@ class RpcListener(Listener):
             from pynori.http.connection.authentication import Door
             from pynori.http.grpc.secured import Contexts, RpcArrival
 
-            self.door = Door(self.server, partial(Connection, self), self.last_answer)
-            self._rpc_door = Door(self.server, connect, lambda _: b"")
+            self.door = Door(self.server, self.budget, partial(Connection, self), self.last_answer)
+            self._rpc_door = Door(self.server, self.budget, connect, lambda _: b"")
             assert self.token_watch is not None
             self._rpc_door.connect_for_tokens = partial(TokenCallConnection, self.rpc, self.audit, self.token_watch)
             accept_rpc, accept_http = partial(RpcArrival, self._rpc_door), self.door.arrival
-            self.handshakes = Handshakes(Contexts(self.server.tls).choose, refusal_frame(TLS_REQUIRED))
-        accept = partial(_Newcomer, self.newcomers, accept_rpc, accept_http)
+            self.handshakes = Handshakes(Contexts(self.server.tls).choose, refusal_frame(TLS_REQUIRED), self.budget)
+        entrance = Entrance(accept_rpc, self._rpc_refusal, self._is_rpc_full, self._list_idle_rpc)
+        admit_rpc = partial(self.budget.admit, entrance)
+        accept = partial(_Newcomer, self.newcomers, self.budget, admit_rpc, self._admitting(accept_http))
         await self._listen(address, accept)
         self.server.metrics.add_source(self._families)
 
@@ -99,6 +103,31 @@ class RpcListener(Listener):
             newcomer.cut()
         if self._rpc_door is not None:
             self._rpc_door.close()
+
+    def _is_rpc_full(self) -> bool:
+        return len(self.rpc.connections) >= self.limits.connections_max
+
+    def _rpc_refusal(self) -> bytes:
+        return refusal_frame(self.describe_shortage(self._is_rpc_full()).encode())
+
+    def _list_idle_rpc(self) -> Iterator[Closable]:
+        strangers = {} if self.token_watch is None else self.token_watch.strangers
+        now = self.loop.time()
+        for connection in self.rpc.connections:
+            if connection.transport.is_closing():
+                continue
+            since = strangers.get(connection.transport)
+            if since is None and not (connection.calls or connection.has_heard):
+                since = now - connection.silent_ticks * limits.RPC_TICK_MS / 1_000
+            if since is not None:
+                yield Closable(since + limits.CONNECTION_IDLE_MS_MIN / 1_000, partial(self._turn_away_rpc, connection))
+
+    def _turn_away_rpc(self, connection: RpcConnection) -> None:
+        """Close a connection. Its client repeats a call that is just on its way, on a new one."""
+        cause = self.describe_shortage(self._is_rpc_full())
+        connection.go_away(0, cause.encode())
+        self.rpc.lost(connection)
+        self.loop.call_soon(connection.failed, cause)  # after the frame has been written
 
     def _is_ready(self) -> bool:
         return not self.rpc.is_stopping and self.server.kv is not None and self.server.kv.is_ready()
@@ -120,17 +149,19 @@ class _Newcomer(asyncio.Protocol):
     _transport: asyncio.Transport
     _timer: asyncio.TimerHandle
 
-    def __init__(self, all_of_them: dict[_Newcomer, None], accept_rpc: Accept, accept_http: Accept) -> None:
+    def __init__(
+        self, all_of_them: set[_Newcomer], budget: ConnectionBudget, accept_rpc: Accept, accept_http: Accept
+    ) -> None:
         self._all = all_of_them
+        self._budget = budget
         self._accept_rpc = accept_rpc
         self._accept_http = accept_http
         self._first = b""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
-        if len(self._all) >= limits.HANDSHAKES_MAX:
-            next(iter(self._all)).cut()
-        self._all[self] = None
+        self._all.add(self)
+        self._budget.hold(transport, limits.CONNECTION_IDLE_MS_MIN / 1_000, self.cut)
         self._timer = asyncio.get_running_loop().call_later(limits.HEADER_TIMEOUT_MS / 1_000, self.cut)
 
     def data_received(self, data: bytes) -> None:
@@ -148,7 +179,8 @@ class _Newcomer(asyncio.Protocol):
         self._transport.abort()
 
     def connection_lost(self, failure: Exception | None) -> None:
-        self._all.pop(self, None)
+        self._all.discard(self)
+        self._budget.release(self._transport)
         self._timer.cancel()
 
 

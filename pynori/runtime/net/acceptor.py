@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from pynori.runtime import log
+from pynori.runtime.net.connection_budget import REVIEW_S
 
 if TYPE_CHECKING:
     from pynori_core.net import Network
@@ -16,14 +17,22 @@ RETRY_S = 0.1  # after the process has run out of descriptors or memory
 
 
 class Acceptor:
-    """Owns the listening sockets of one address. `accept` makes the protocol of each connection."""
+    """Owns the listening sockets of one address. `accept` makes the protocol of each connection.
+
+    While `may_accept` returns False, connections stay in the kernel's queue.
+    """
 
     def __init__(
-        self, network: Network, listening: list[socket.socket], accept: Callable[[], asyncio.Protocol]
+        self,
+        network: Network,
+        listening: list[socket.socket],
+        accept: Callable[[], asyncio.Protocol],
+        may_accept: Callable[[], bool],
     ) -> None:
         self._network = network
         self._listening = listening
         self._accept = accept
+        self._may_accept = may_accept
         self._loop = asyncio.get_running_loop()
         self._is_failing = False
         self._watch()
@@ -42,15 +51,21 @@ class Acceptor:
         for listening in self._listening:
             self._loop.remove_reader(listening.fileno())
 
+    def _pause(self, duration_s: float) -> None:
+        self._unwatch()
+        self._loop.call_later(duration_s, self._watch)
+
     def _accept_waiting(self, descriptor: int) -> None:
         """Without descriptors, connections stay in the kernel's queue, and the loop must not spin on them."""
+        if not self._may_accept():
+            self._pause(REVIEW_S)
+            return
         try:
             self._network.accept(descriptor, self._accept)
         except OSError as error:
             if not self._is_failing:
                 log.warn("network", f"new connections have to wait: {error.strerror}")
             self._is_failing = True
-            self._unwatch()
-            self._loop.call_later(RETRY_S, self._watch)
+            self._pause(RETRY_S)
         else:
             self._is_failing = False

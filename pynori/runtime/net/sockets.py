@@ -106,6 +106,7 @@ async def listen(
     accept: Callable[[], asyncio.Protocol],
     handshakes: Handshakes | None = None,
     network: Network | None = None,
+    may_accept: Callable[[], bool] = lambda: True,
 ) -> tuple[Address, Listening]:
     """Listen at an address, and return it with the bound port. `accept` makes the protocol of each connection.
 
@@ -127,7 +128,8 @@ async def listen(
         listening = await _bind(address)
     except OSError as error:
         raise _cannot_listen(address, error) from error
-    return replace(address, port=int(listening[0].getsockname()[1])), Acceptor(network, listening, accept)
+    bound_address = replace(address, port=int(listening[0].getsockname()[1]))
+    return bound_address, Acceptor(network, listening, accept, may_accept)
 
 
 async def _bind(address: Address) -> list[socket.socket]:

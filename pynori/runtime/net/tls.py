@@ -1,4 +1,4 @@
-"""The handshakes of accepted connections: which certificate the server shows, and how many it allows for how long.
+"""The handshakes of accepted connections: which certificate the server shows, and how long they may take.
 
 The transport (`pynori_core.net`) speaks TLS. A connection gets its protocol when the handshake has succeeded, so the
 protocol hears nothing of a peer that fails before. The transport then knows the extra information "peer_certificate"
@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from pynori import limits
@@ -17,31 +18,44 @@ from pynori.runtime import log
 if TYPE_CHECKING:
     from pynori_core.net import Socket, TlsContext
 
+    from pynori.runtime.net.connection_budget import ConnectionBudget
+
 NODE_PROTOCOL = "pynori-node/1"  # a caller offers it by ALPN to see the certificate that all nodes know
 _HANDSHAKE = 22  # the first byte of TLS
+# A handshake cannot be told to try again. So it makes room for others only when a busy client would have got further.
+_HELLO_GRACE_S = 3
+_HANDSHAKE_GRACE_S = 10
 
 
 class Handshakes:
-    """The connections of one address whose handshake has not ended. Their number and their time are bounded.
+    """The connections of one address whose handshake has not ended. `budget` bounds their number.
 
     `choose_context` is told whether the caller asks for NODE_PROTOCOL. A peer that does not speak TLS gets `not_tls`.
     """
 
-    def __init__(self, choose_context: Callable[[bool], TlsContext], not_tls: bytes) -> None:
+    def __init__(
+        self, choose_context: Callable[[bool], TlsContext], not_tls: bytes, budget: ConnectionBudget | None = None
+    ) -> None:
         self.choose_context = choose_context
         self.not_tls = not_tls
         self.failed = 0
-        self._waiting: dict[Handshake, asyncio.TimerHandle] = {}  # the oldest first
+        self._budget = budget
+        self._waiting: dict[Handshake, asyncio.TimerHandle] = {}
 
     def add(self, handshake: Handshake) -> None:
-        # The oldest makes room, so that silent connections cannot keep clients out.
-        if len(self._waiting) >= limits.HANDSHAKES_MAX:
-            self._cut(next(iter(self._waiting)), "HANDSHAKES_MAX others are in progress")
+        self.hold(handshake, _HELLO_GRACE_S)
         self._waiting[handshake] = asyncio.get_running_loop().call_later(
             limits.HANDSHAKE_TIMEOUT_MS / 1_000, self._cut, handshake, "it took longer than HANDSHAKE_TIMEOUT_MS"
         )
 
+    def hold(self, handshake: Handshake, grace_s: float) -> None:
+        """Let a handshake keep its open file for so long from now, even if others wait for one."""
+        if self._budget is not None:
+            self._budget.hold(handshake.transport, grace_s, partial(self._cut, handshake, "others wait for its file"))
+
     def remove(self, handshake: Handshake) -> None:
+        if self._budget is not None:
+            self._budget.release(handshake.transport)
         timer = self._waiting.pop(handshake, None)
         if timer is not None:
             timer.cancel()
@@ -84,6 +98,7 @@ class Handshake(asyncio.Protocol):
         else:
             # ALPN is near the start of a hello, and the context has to be chosen before OpenSSL reads it.
             is_for_node = NODE_PROTOCOL.encode("ascii") in data
+            self._handshakes.hold(self, _HANDSHAKE_GRACE_S)
             self.transport.start_tls(self._handshakes.choose_context(is_for_node), data)
 
     def handshake_succeeded(self) -> None:

@@ -152,7 +152,7 @@ class Instances:
 
     async def open(self, name: str) -> None:
         """Open the instance of a database that has a record; one that is new is made first."""
-        if not open_files.leave_free(limits.FILES_RESERVED_PERCENT, self.file_count(name)):
+        if not open_files.has_room(self.file_count(name)):
             self._databases.leave_unloaded(name).lacks_files = True
             return
         is_new = self._state.files.is_unmade(name)

@@ -1,8 +1,9 @@
 """Loads databases when they are asked for, and unloads those that nobody uses.
 
 A database goes when it has been idle for long enough, and sooner, the one used longest ago first, when too many are
-loaded or open files run short. It never goes while a request for it is under way, a part of it is busy, or others
-count on it (`Instances.stays_loaded`). A client that leaves cuts neither a load nor an unload short.
+loaded or databases have too many of the open files. It never goes for the sake of connections, while a request for it
+is under way, a part of it is busy, or others count on it (`Instances.stays_loaded`). A client that leaves cuts neither
+a load nor an unload short.
 """
 
 from __future__ import annotations
@@ -22,6 +23,9 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.process import open_files
 
+_RECENT_USE_MS = 5_000  # A database that was used within this time gives up its files only for another database.
+_CLOSING_S = 0.05  # in which the transport closes the sockets of aborted connections
+
 
 @dataclass(frozen=True, slots=True)
 class UnloadRules:
@@ -37,6 +41,8 @@ class Loading:
     def __init__(self, databases: OpenDatabases, instances: Instances, clock: Clock) -> None:
         self.rules: UnloadRules | None = None  # None: no database is unloaded
         self.users: list[Callable[[], Iterable[str]]] = []  # each names the databases that it uses at the moment
+        # Closes idle connections to free so many files, and returns whether it has closed any.
+        self.free_files: Callable[[int], bool] = lambda file_count: False
         self._databases = databases
         self._instances = instances
         self._clock = clock
@@ -56,6 +62,8 @@ class Loading:
     async def make_room(self, name: str, file_count: int) -> None:
         """Unload others for a new database and its indexes. Raises: Overloaded for want of open files."""
         await asyncio.shield(self._start(self._unload_surplus(file_count)))
+        if self.free_files(file_count):
+            await asyncio.sleep(_CLOSING_S)
         open_files.check_room(f"Database '{name}'", file_count)
 
     @contextlib.asynccontextmanager
@@ -118,9 +126,15 @@ class Loading:
         loaded = [each for each in databases.open_databases() if not self._instances.stays_loaded(each.name)]
         staying = len(databases.open_databases()) - len(loaded)
         for each in sorted(loaded, key=lambda each: each.used_ms):
-            is_idle = self._clock.monotonic_ms() - each.used_ms >= rules.idle_ms
+            unused_ms = self._clock.monotonic_ms() - each.used_ms
+            is_idle = unused_ms >= rules.idle_ms
+            keeps_files = not file_count and unused_ms < _RECENT_USE_MS
             are_few = len(databases.open_databases()) - staying + bool(file_count) <= rules.loaded_max
-            if not is_idle and are_few and open_files.leave_free(limits.FILES_UNLOAD_PERCENT, file_count):
+            if (
+                not is_idle
+                and are_few
+                and (keeps_files or open_files.leave_free(limits.FILES_UNLOAD_PERCENT, file_count))
+            ):
                 return
             if each.name.lower() in in_use or databases.has_turn(each.name):
                 continue

@@ -1,10 +1,14 @@
-"""Divides the open files of the process: databases and indexes leave a part of them to connections."""
+"""Divides the open files of the process: databases and indexes leave a part of them to connections.
+
+Connections do not count against databases, because they get only what is left: see `runtime/net/connection_budget.py`.
+"""
 
 from __future__ import annotations
 
 from pynori import limits
 from pynori.errors import Overloaded
 from pynori.runtime import resources
+from pynori.runtime.net.connection_budget import count_connections
 from pynori.runtime.problems import Problem
 
 
@@ -14,21 +18,30 @@ def needed_by(environments: int, is_encrypted: bool) -> int:
 
 
 def leave_free(percent: int, file_count: int = 0) -> bool:
-    """Whether so much of the limit stays free after so many more files have opened."""
-    wanted = resources.open_files() + file_count
-    return wanted * 100 <= resources.open_files_max() * (100 - percent)
+    """Return whether so much of the limit stays free or with connections, after so many more files have opened."""
+    return _leaves_percent(percent, resources.open_files() - count_connections() + file_count)
+
+
+def has_room(file_count: int) -> bool:
+    """Return whether so many more files can be opened now, without taking those that are kept for connections."""
+    are_free = resources.open_files() + file_count < resources.open_files_max()
+    return are_free and leave_free(limits.FILES_RESERVED_PERCENT, file_count)
+
+
+def _leaves_percent(percent: int, used_count: int) -> bool:
+    return used_count * 100 <= resources.open_files_max() * (100 - percent)
 
 
 def check_room(what: str, file_count: int) -> None:
     """Raises: Overloaded when so many more files would take those that are kept for connections."""
-    if not leave_free(limits.FILES_RESERVED_PERCENT, file_count):
+    if not has_room(file_count):
         raise Overloaded(f"{what} needs {file_count} open files: {shortage()}")
 
 
 def problems() -> list[Problem]:
     return (
         []
-        if leave_free(limits.FILES_WARN_PERCENT)
+        if _leaves_percent(limits.FILES_WARN_PERCENT, resources.open_files())
         else [Problem("open-files", f"the process is running out of open files: {shortage()}")]
     )
 
