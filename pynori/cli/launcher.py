@@ -16,11 +16,12 @@ from pynori.cli.terminal import end, show
 HEAD = "#!/bin/sh\n# Written by `pynori launcher`.\n"
 
 # A settings.json in the current folder belongs to the program under test, so the server gets the one beside it instead.
+# It has a variable of its own, because a test driver names a file of settings too.
 # With -P, modules in the current folder cannot take the place of the server's.
 SERVER = """\
 # It starts Pynori in place of RavenDB's server.
-PYNORI_SETTINGS=${{PYNORI_SETTINGS:-{settings}}}
-export PYNORI_SETTINGS
+PYNORI_LAUNCHER_SETTINGS={settings}
+export PYNORI_LAUNCHER_SETTINGS
 exec {python} -P -m pynori serve "$@"
 """
 

@@ -37,6 +37,7 @@ _TRAILING_COMMA = re.compile(_STRING + r"|,(?=\s*[}\]])")
 # Names under which the command line and the environment name the settings file.
 FILE_NAMES = ("settings", "config", "config-path", "c")
 YAML_SUFFIXES = (".yaml", ".yml")
+LAUNCHER_VARIABLE = "PYNORI_LAUNCHER_SETTINGS"  # set by the programs that `pynori launcher` writes
 SEARCHED_FILES = (
     Path("pynori.toml"),
     Path("settings.json"),
@@ -108,12 +109,9 @@ def load(arguments: Sequence[str], environment: Mapping[str, str] | None = None,
     environment = os.environ if environment is None else environment
     command_line = list(_from_command_line(arguments))
     variables = list(_from_environment(environment))
-    named = [given for given in (*variables, *command_line) if _canonical(given.key) in _FILE_KEYS]
-    file: Path | None = Path(named[-1].value) if named else None
-    if file is None and search:
-        file = next((path for path in SEARCHED_FILES if path.is_file()), None)
+    files = _choose_files([*variables, *command_line], environment, search)
     sources = [
-        list(_flattened(read_settings_file(file), f"the file {file}", "")) if file is not None else [],
+        *(list(_flattened(read_settings_file(file), f"the file {file}", "")) for file in files),
         list(_from_settings_variable(environment)),
         variables,
         command_line,
@@ -133,7 +131,21 @@ def load(arguments: Sequence[str], environment: Mapping[str, str] | None = None,
     _check(settings, origins)
     if settings.secured:
         _refuse_cipher_suites([given for source in sources for given in source])
-    return Loaded(settings, origins, notes, file is not None and file.suffix.lower() in YAML_SUFFIXES)
+    return Loaded(settings, origins, notes, any(file.suffix.lower() in YAML_SUFFIXES for file in files))
+
+
+def _choose_files(all_given: Sequence[_Given], environment: Mapping[str, str], search: bool) -> list[Path]:
+    """Return the files of settings to read, of which a later one overrides an earlier one.
+
+    Normally that is only the one that was named last. Under a launcher, a driver names a file that the user has not
+    chosen, so no file replaces another.
+    """
+    named = [Path(given.value) for given in all_given if _canonical(given.key) in _FILE_KEYS]
+    if launcher_file := environment.get(LAUNCHER_VARIABLE):
+        return [Path(launcher_file), *named]
+    if named or not search:
+        return named[-1:]
+    return [path for path in SEARCHED_FILES if path.is_file()][:1]
 
 
 def _parse(option: Option, given: _Given) -> Any:
@@ -275,7 +287,7 @@ def _from_environment(environment: Mapping[str, str]) -> Iterator[_Given]:
             yield _Given(rest.replace("_", "."), value, source, lenient=True)
         elif prefix == "NORIKV" and _canonical(rest) in _BY_SPELLING:
             yield _Given(rest, value, source)
-        elif prefix == "PYNORI" and rest and not rest.startswith("CLIENT_"):
+        elif prefix == "PYNORI" and rest and not rest.startswith("CLIENT_") and variable != LAUNCHER_VARIABLE:
             if rest == "SETTINGS" and value.lstrip().startswith("{"):
                 continue  # the settings themselves, not the name of a file
             key = _canonical(rest)

@@ -1,5 +1,6 @@
 """RavenDB's embedded packages start and stop Pynori through the programs of `pynori launcher`."""
 
+import json
 import os
 import subprocess
 import urllib.request
@@ -7,7 +8,9 @@ import urllib.request
 import pytest
 from click.testing import CliRunner
 
+import pynori
 from pynori.cli.main import cli
+from pynori.drill.launcher import LaunchedServer
 from tests.system.official.node import FOLDER, install_client, needs_node
 
 WAIT_S = 120
@@ -63,6 +66,17 @@ def test_the_command_line_of_the_packages(launcher, tmp_path, words, command):
             assert server.wait(WAIT_S) == 0
         finally:
             server.kill()
+
+
+@pytest.mark.parametrize(("driver_settings", "expected"), [("{}", 1234), ('{"Monitoring.SlowQueryInMs": 70}', 70)])
+def test_the_file_of_a_test_driver_does_not_replace_that_of_the_launcher(launcher, tmp_path, driver_settings, expected):
+    (launcher / "settings.json").write_text('{"Monitoring.SlowQueryInMs": 1234, "RunInMemory": true}')
+    (tmp_path / "driver.json").write_text(driver_settings)
+    command = [launcher / "Raven.Server", "-c", tmp_path / "driver.json", "--ServerUrl=http://127.0.0.1:0"]
+    with LaunchedServer(command=command, cwd=tmp_path) as server, pynori.open(f"{server.url}/Shop"):
+        slow_queries = json.load(urllib.request.urlopen(f"{server.url}/databases/Shop/admin/slow-queries"))
+    assert slow_queries["ThresholdMs"] == expected
+    assert not (tmp_path / "pynori-data").exists()
 
 
 def test_other_commands_reach_the_real_dotnet_which_is_never_replaced(tmp_path, monkeypatch):
