@@ -1,5 +1,9 @@
 """Spans of OpenTelemetry for the calls of `pynori.open`, by its conventions for databases.
 
+With a server, a span begins where a request is made, so every request is in one and a call that sends nothing has none.
+The methods that are listed here give a span its name, and gather the requests of one call. An embedded database makes
+no requests, so there each of these calls is a span.
+
 The methods are wrapped once a program has set a tracer provider, so other programs pay nothing. A span has no id, query
 or error message, for those may contain values.
 """
@@ -8,8 +12,9 @@ from __future__ import annotations
 
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from functools import wraps
 from importlib import import_module
@@ -18,21 +23,25 @@ from typing import Any
 import pynori
 
 _TRACED = {
-    "database.Database": "get get_json query put update delete transaction put_index delete_index backup",
+    "database.Database": "get get_json query put update delete transaction put_index delete_index backup "
+    "__len__ __contains__",
     "aio.AsyncDatabase": "transaction",  # its other methods call those of Database
     "collection.Collection": "get get_versioned get_many query count put insert upsert put_many update increment "
-    "delete migrate revisions",
+    "delete migrate revisions __len__ __contains__",
     "querying.selection.Selection": "all __iter__ first count select sum avg min max group_by nearest update "
-    "claim delete",
-    "session.Session": "get get_many query save",
+    "claim delete __bool__",
+    "session.Session": "get get_many query save _ask",
     "batch.Batch": "commit",
     "extensions.Attachments": "all put open delete",
     "extensions.Counters": "all increment delete",
     "extensions.TimeSeries": "append get delete",
 }
+# The operations of the methods whose names say little. `_ask` reads what a session has deferred.
+_OPERATIONS = {"__iter__": "all", "__len__": "count", "__contains__": "exists", "__bool__": "exists", "_ask": "lazy"}
 _lock = threading.Lock()
+_tracer: Any = None  # while the methods are wrapped
 _originals: dict[tuple[type, str], Callable[..., Any]] = {}
-_traceparent: ContextVar[str | None] = ContextVar("traceparent", default=None)  # of the call that is running
+_running_call: ContextVar[_Call | None] = ContextVar("running_call", default=None)
 
 
 def trace_if_wanted() -> None:
@@ -45,79 +54,143 @@ def trace_if_wanted() -> None:
 
 
 def instrument(tracer: Any) -> None:
+    global _tracer
     classes = {}
     for place, names in _TRACED.items():
         module, _, name = place.rpartition(".")
         classes[getattr(import_module(f"pynori.api.{module}"), name)] = names.split()
     with _lock:
+        _tracer = tracer
         for kind, methods in classes.items():
             for name in methods:
-                setattr(kind, name, _traced(tracer, _originals.setdefault((kind, name), vars(kind)[name]), kind))
+                setattr(kind, name, _traced(_originals.setdefault((kind, name), vars(kind)[name]), kind))
 
 
 def uninstrument() -> None:
+    global _tracer
     with _lock:
+        _tracer = None
         while _originals:
             (kind, name), method = _originals.popitem()
             setattr(kind, name, method)
 
 
-def trace_fields() -> dict[str, str]:
-    """The header field that tells a server which span a request belongs to."""
-    traceparent = _traceparent.get()
-    return {"traceparent": traceparent} if traceparent else {}
+@contextmanager
+def traced_request(url: str, database: str, route: str) -> Iterator[dict[str, str]]:
+    """Put a request to a node into a span, and yield the header fields that name the span.
+
+    That is the span of the running call. A request that no traced call makes gets its own, named after its route.
+    """
+    with ExitStack() as stack:
+        call = _running_call.get()
+        if call is None or not call.takes_requests:
+            call = stack.enter_context(_running(route, {"db.namespace": database}))
+        call.begin()
+        call.note_node(url)
+        yield call.header_fields()
 
 
-def _traced(tracer: Any, method: Callable[..., Any], kind: type) -> Callable[..., Any]:
+def is_tracing() -> bool:
+    return _tracer is not None
+
+
+class _Call:
+    """A call of the API. Its span may begin later than the call, and then still has the call's time and parent."""
+
+    def __init__(self, operation: str, attributes: dict[str, Any]) -> None:
+        self._operation = operation
+        self._attributes = {"db.system.name": "pynori", "db.operation.name": operation, **attributes}
+        self._outer_call = _running_call.get()
+        self._context = import_module("opentelemetry.context").get_current()
+        self._start_ns = time.time_ns()  # the clock of OpenTelemetry
+        self._tracer = _tracer
+        self._lock = threading.Lock()  # a call may send its requests from several threads
+        self.span: Any = None  # until it begins
+        # The calls in the function of a transaction are spans of their own. So is what outlives a call.
+        self.takes_requests = operation != "transaction"
+
+    def begin(self) -> None:
+        """Start the span, unless it has begun."""
+        target = self._attributes.get("db.collection.name") or self._attributes.get("db.namespace", "")
+        with self._lock:
+            if self.span is None:
+                self.span = self._tracer.start_span(
+                    f"{self._operation} {target}".rstrip(),
+                    context=self._context,
+                    kind=sys.modules["opentelemetry.trace"].SpanKind.CLIENT,
+                    attributes=self._attributes,
+                    start_time=self._start_ns,
+                )
+
+    def note_node(self, url: str) -> None:
+        """Name the node that is asked now, also in a surrounding transaction. The last one is the one that responds."""
+        from pynori.runtime.net.address import Address
+
+        if self.span is not None and self.span.is_recording():
+            address = Address.parse(url)
+            self.span.set_attributes({"server.address": address.host, "server.port": address.port})
+        if self._outer_call is not None:
+            self._outer_call.note_node(url)
+
+    def header_fields(self) -> dict[str, str]:
+        """Return the header field that tells a server which span a request belongs to."""
+        context = self.span.get_span_context()
+        if not context.is_valid:
+            return {}
+        return {"traceparent": f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"}
+
+    def note_error(self, error: Exception) -> None:
+        if self.span is not None:
+            self.span.set_attribute("error.type", f"{type(error).__module__}.{type(error).__qualname__}")
+            self.span.set_status(sys.modules["opentelemetry.trace"].StatusCode.ERROR)
+
+    def end(self) -> None:
+        self.takes_requests = False
+        if self.span is not None:
+            self.span.end()
+
+
+@contextmanager
+def _running(operation: str, attributes: dict[str, Any]) -> Iterator[_Call]:
+    """Make a new call the running one during the block, and end its span afterwards if it has begun."""
+    call = _Call(operation, attributes)
+    token = _running_call.set(call)
+    try:
+        yield call
+    except Exception as error:
+        call.note_error(error)
+        raise
+    finally:
+        _running_call.reset(token)
+        call.end()
+
+
+def _traced(method: Callable[..., Any], kind: type) -> Callable[..., Any]:
     from inspect import iscoroutinefunction
 
-    operation = "all" if method.__name__ == "__iter__" else method.__name__
+    operation = _OPERATIONS.get(method.__name__, method.__name__)
     if kind.__module__.endswith(".extensions"):
         operation = f"{kind.__name__.lower()}.{operation}"
 
     @wraps(method)
     def traced(self: Any, /, *arguments: Any, **keywords: Any) -> Any:
-        if _traceparent.get() is not None:  # one call of the API makes another
+        outer_call = _running_call.get()
+        if outer_call is not None and outer_call.takes_requests:  # one call of the API makes another
             return method(self, *arguments, **keywords)
-        with _span(tracer, operation, self):
+        with _traced_call(operation, self, is_deferred=keywords.get("batch") is not None):
             return method(self, *arguments, **keywords)
 
     @wraps(method)
     async def traced_coroutine(self: Any, /, *arguments: Any, **keywords: Any) -> Any:
-        with _span(tracer, operation, self.sync):
+        with _traced_call(operation, self.sync, is_deferred=False):
             return await method(self, *arguments, **keywords)
 
     return traced_coroutine if iscoroutinefunction(method) else traced
 
 
 @contextmanager
-def _span(tracer: Any, operation: str, owner: Any) -> Iterator[None]:
-    trace = sys.modules["opentelemetry.trace"]
-    attributes = {"db.system.name": "pynori", "db.operation.name": operation, **_attributes_of(owner)}
-    target = attributes.get("db.collection.name") or attributes.get("db.namespace", "")
-    with tracer.start_as_current_span(
-        f"{operation} {target}".rstrip(),
-        kind=trace.SpanKind.CLIENT,
-        attributes=attributes,
-        record_exception=False,
-        set_status_on_exception=False,
-    ) as span:
-        context = span.get_span_context()
-        header = f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
-        # The calls in the function of a transaction are spans of their own.
-        token = _traceparent.set(None if operation == "transaction" else header if context.is_valid else "")
-        try:
-            yield
-        except Exception as error:
-            span.set_attribute("error.type", f"{type(error).__module__}.{type(error).__qualname__}")
-            span.set_status(trace.StatusCode.ERROR)
-            raise
-        finally:
-            _traceparent.reset(token)
-
-
-def _attributes_of(owner: Any) -> dict[str, Any]:
-    """owner: an object of one of the traced classes."""
+def _traced_call(operation: str, owner: Any, is_deferred: bool) -> Iterator[None]:
+    """Trace a method of `owner`, an object of one of the traced classes. A deferred call only adds to a batch."""
     documents = getattr(owner, "documents", None) or getattr(owner, "_documents", None)
     if documents is None:  # a session has its database, and a batch a method of it
         connected = getattr(owner, "_database", None) or getattr(
@@ -128,10 +201,12 @@ def _attributes_of(owner: Any) -> dict[str, Any]:
     attributes: dict[str, Any] = {"db.collection.name": documents.name} if documents and documents.name else {}
     if connected is not None:
         attributes["db.namespace"] = connected.backend.name
-        if connected.backend.is_remote:
-            from pynori.runtime.net.address import Address
-
-            nodes = connected.backend.location.removesuffix(f"/{connected.backend.name}")
-            address = Address.parse(nodes.partition(",")[0])
-            attributes |= {"server.address": address.host, "server.port": address.port}
-    return attributes
+    with _running(operation, attributes) as call:
+        is_remote = connected is not None and connected.backend.is_remote
+        if (is_remote or is_deferred) and call.takes_requests:
+            yield  # its first request begins the span
+            return
+        call.begin()
+        trace = sys.modules["opentelemetry.trace"]
+        with trace.use_span(call.span, record_exception=False, set_status_on_exception=False):
+            yield

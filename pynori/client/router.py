@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import re
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
@@ -19,7 +20,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api.options import Options, ReadBalance
-from pynori.api.tracing import trace_fields
+from pynori.api.tracing import is_tracing, traced_request
 from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
@@ -145,7 +146,11 @@ class Router:
         If the response says that the topology or the client configuration has changed, they are fetched again.
         """
         known = {"Topology-Etag": str(self._topology_etag), "Client-Configuration-Etag": str(self._configuration_etag)}
-        reply = node.send(call, self.options.timeout_ms, {**known, **trace_fields(), **fields})
+        if is_tracing():
+            with traced_request(node.url, self._name, _route_of(call)) as trace_fields:
+                reply = node.send(call, self.options.timeout_ms, {**known, **trace_fields, **fields})
+        else:
+            reply = node.send(call, self.options.timeout_ms, {**known, **fields})
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
         if reply.status < 300 and call.tells_ticket:
@@ -300,6 +305,12 @@ class Router:
         if node.send(Call("GET", with_query("/topology", name=self._name)), timeout_ms).status != 200:
             raise NoAnswer(f"{node.url} does not serve the database", was_sent=False)
         return {}
+
+
+def _route_of(call: Call) -> str:
+    """Return the method and the path of a request, without its database and its query, which may contain values."""
+    path = call.path.partition("?")[0]
+    return f"{call.method} {re.sub('^/databases/[^/]+', '', path)}"
 
 
 def _counts_in(statistics: Reply) -> Counts:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from urllib.parse import urlsplit
 
 import pytest
 from opentelemetry import trace
@@ -12,7 +13,10 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 import pynori
 from pynori.api import tracing
 from pynori.client.http import HttpClient
+from pynori.client.node import Node
+from pynori.runtime.net.address import Address
 from pynori.server.monitor.queries import SlowQueries
+from tests.ports import free_port
 from tests.waiting import wait_until
 
 
@@ -99,3 +103,50 @@ def test_a_slow_query_has_its_trace_id(
             ]
 
         wait_until(lambda: trace_ids() == [f"{span.context.trace_id:032x}"])
+
+
+def test_no_request_is_missing_from_the_trace(exporter: InMemorySpanExporter, url: str) -> None:
+    with pynori.open(url) as db:
+        users = db.collection("Users")
+        users.put({"name": "secret"}, id="users/secret")
+        exporter.clear()
+        assert len(users) == 1
+        assert "users/secret" in users
+        assert db.session().lazy_get("Users", "users/secret").value["name"] == "secret"
+        assert [user["name"] for user in users] == ["secret"]
+        assert db.indexes() is not None
+        spans = exporter.get_finished_spans()
+    operations = [span.attributes["db.operation.name"] for span in spans]
+    assert operations == ["count", "exists", "lazy", "GET /streams/queries", "GET /indexes"]
+    assert {span.attributes["server.port"] for span in spans} == {urlsplit(url).port}
+    assert not any("secret" in span.to_json() for span in spans)
+
+
+@pytest.mark.parametrize("fixture", ["url", None])
+def test_a_put_into_a_batch_is_not_a_span(
+    exporter: InMemorySpanExporter, request: pytest.FixtureRequest, fixture: str | None
+) -> None:
+    with pynori.open(request.getfixturevalue(fixture) if fixture else "mem://") as db:
+        users = db.collection("Users")
+        with db.batch() as batch:
+            for number in range(50):
+                users.put({}, id=f"users/{number}", batch=batch)
+    assert [span.attributes["db.operation.name"] for span in exporter.get_finished_spans()] == ["commit"]
+
+
+def test_a_call_that_sends_nothing_is_not_a_span(exporter: InMemorySpanExporter, url: str) -> None:
+    with pynori.open(url) as db:
+        db.put("users/1", {}, collection="Users")
+        exporter.clear()
+        with db.session() as session:
+            assert session.get("Users", "users/1") is session.get("Users", "users/1")
+    assert [span.attributes["db.operation.name"] for span in exporter.get_finished_spans()] == ["get"]
+
+
+def test_a_span_names_the_node_that_responded(exporter: InMemorySpanExporter, url: str) -> None:
+    with pynori.open(url) as db:
+        db.backend.router.nodes.insert(0, Node(Address.parse(f"http://127.0.0.1:{free_port()}")))
+        db.transaction(lambda session: session.get("Users", "users/1"))
+    spans = exporter.get_finished_spans()
+    assert spans[-1].attributes["db.operation.name"] == "transaction"
+    assert {span.attributes["server.port"] for span in spans} == {urlsplit(url).port}
