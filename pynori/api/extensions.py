@@ -189,6 +189,8 @@ class _Download(io.RawIOBase):
         hash, data = self._database.backend.operations.read_attachment(self._id, name, self._offset, end)
         if hash != self._attachment.hash:
             raise ConcurrencyError(f"attachment '{name}' of document '{self._id}' has changed while it was being read")
+        if not data:  # it would pass for the end of the file, while a short range is continued by the next read
+            raise OperationFailed(f"the response with attachment '{name}' of document '{self._id}' is incomplete")
         buffer[: len(data)] = data
         self._offset += len(data)
         return len(data)

@@ -6,7 +6,7 @@ The documents in which servers count ids, the collection `@hilo`, are left out: 
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Sequence
 from contextlib import closing, suppress
 from itertools import islice
 from typing import Any, NoReturn, TypeVar, Unpack
@@ -17,7 +17,7 @@ import msgspec
 from pynori import limits
 from pynori.api.backend import Amounts, Backend, Command, Load, Question, Rules, Transaction
 from pynori.api.database import Database
-from pynori.api.document import Document, members_of
+from pynori.api.document import Document
 from pynori.api.names import folded, quoted
 from pynori.api.options import Keywords, Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
@@ -31,6 +31,7 @@ from pynori.client.ids import ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
+from pynori.client.streams import streamed_results
 from pynori.documents.wire import UNIQUE_PREFIX, ChangePage, unique_mark
 from pynori.errors import (
     ConcurrencyError,
@@ -195,7 +196,7 @@ class ServerBackend(Backend):
     ) -> Scan[Document]:  # fmt: skip
         check_scan(prefix, collection, start_after, skip, limit, newest_first)
         is_query = collection is not None and not newest_first
-        query: dict[str, object] = {"format": "jsonl"}
+        query: dict[str, object] = {}
         if is_query:
             query["query"] = f"from {quoted(collection or '')}"
         elif not newest_first:
@@ -212,9 +213,7 @@ class ServerBackend(Backend):
 
         def documents() -> Generator[ReceivedDocument, None, None]:
             with closing(pieces):
-                lines = _lines(pieces)
-                texts = filter(None, map(_item_in, lines)) if is_query else lines
-                found = filter(is_wanted, map(ReceivedDocument.of, texts))
+                found = filter(is_wanted, map(ReceivedDocument.of, streamed_results(pieces)))
                 yield from islice(found, skip, None if limit is None else skip + limit)
 
         return Scan(documents(), Document.of)
@@ -395,21 +394,3 @@ def _body_of(reply: Reply) -> bytes:
 
 def _document_in(reply: Reply) -> ReceivedDocument | None:
     return next(map(received, read_answer(_body_of(reply)).results), None)
-
-
-def _item_in(line: bytes) -> Any:
-    """Return the document in a line of a query stream, if any. A stream that fails midway ends with its error."""
-    members = members_of(line)
-    if "Error" in members:
-        raise OperationFailed(f"the scan was interrupted: {msgspec.json.decode(members['Error'])}")
-    return members.get("Item")
-
-
-def _lines(pieces: Iterator[bytes]) -> Iterator[bytes]:
-    begun: list[bytes] = []
-    for piece in pieces:
-        *ends, rest = piece.split(b"\n")
-        for end in ends:
-            yield b"".join([*begun, end])
-            begun.clear()
-        begun.append(rest)

@@ -1,0 +1,59 @@
+"""Reads the documents of a streamed response, which is one JSON object with the array `Results`.
+
+Unlike JSON lines, that format has an end. So a stream that was cut is noticed with a server of any version, whatever a
+proxy has made of its framing.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from itertools import chain
+
+import msgspec
+from pynori_core.base import JsonError
+from pynori_core.encoding import ArrayFramer
+
+from pynori.errors import NodesNotReachable, OperationFailed
+
+_RESULTS_NAME = re.compile(rb'"Results"\s*:\s*(?=\[)')
+_BEFORE_ELEMENT = b"[, \t\r\n"
+_split = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+class _Ending(msgspec.Struct, rename="pascal"):
+    """The members that follow the results. A stream that fails midway may end with its error."""
+
+    error: str | None = None
+
+
+def streamed_results(pieces: Iterator[bytes]) -> Iterator[msgspec.Raw]:
+    """Yield the JSON of each result as it arrives.
+
+    Raises NodesNotReachable if the stream is incomplete, and OperationFailed if it ends with an error.
+    """
+    framer = ArrayFramer()
+    unread: list[bytes] = []  # what has arrived after the last complete result
+    try:
+        for piece in chain([_skip_to_results(pieces)], pieces):
+            end = framer.scan(piece)
+            if end:
+                elements = b"".join([*unread, piece[:end]]).lstrip(_BEFORE_ELEMENT)
+                unread.clear()
+                yield from _split(b"[%b]" % elements)
+            unread.append(piece[end:])
+        ending = msgspec.json.decode(b'{"Results":[' + b"".join(unread).lstrip(_BEFORE_ELEMENT), type=_Ending)
+    except (JsonError, msgspec.DecodeError) as error:
+        raise NodesNotReachable(f"the stream was interrupted before its end: {error}") from error
+    if ending.error is not None:
+        raise OperationFailed(f"the scan was interrupted: {ending.error}")
+
+
+def _skip_to_results(pieces: Iterator[bytes]) -> bytes:
+    """Read up to the opening bracket of the results, and return what has arrived from there on."""
+    beginning = b""
+    for piece in pieces:
+        beginning += piece
+        if name := _RESULTS_NAME.search(beginning):
+            return beginning[name.end() :]
+    raise NodesNotReachable("the stream was interrupted before its first result")
