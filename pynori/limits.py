@@ -121,7 +121,7 @@ SERIES_POLICY_DOCUMENTS_AT_ONCE: Final = 16  # documents whose rollups wait for 
 # ---- HTTP
 REQUEST_HEAD_SIZE_BYTES_MAX: Final = 32 * KIB
 REQUEST_HEADERS_MAX: Final = 100
-REQUEST_LINE_SIZE_BYTES_MAX: Final = 8 * KIB  # the request line, and each header field
+REQUEST_LINE_SIZE_BYTES_MAX: Final = 8 * KIB  # the request line
 REQUEST_BODY_SIZE_BYTES_MAX: Final = 128 * MIB  # a body that is held in memory; a streamed body has no bound
 BODY_VALUES_MAX: Final = 2_000_000  # JSON values of such a body beside its documents; each becomes an object
 BODY_VALUE_SIZE_BYTES: Final = 80  # of memory, which such an object counts for in the budget

@@ -155,8 +155,12 @@ def _everything(client: HttpClient, database: str, collection: str | None) -> It
             raise
         say("This server exports only documents as JSON lines. For conflicts and extensions, use --format dump.")
         yield from _documents(client, database, collection)
+        return
     if begun:
         raise BrokenFile("it ends in the middle of a line")
+    if not client.had_end_mark:
+        # An older server cuts a stream when it stops or the caller loses its permission. This request then fails too.
+        client.get_json(database_path(database, "/stats"))
 
 
 def _documents(client: HttpClient, database: str, collection: str | None) -> Iterator[bytes]:

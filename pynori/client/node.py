@@ -19,7 +19,7 @@ from pynori.documents.wire import LITERAL_IDS_FIELD, Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
 from pynori.runtime.idle_pool import IdlePool
 from pynori.runtime.net.address import Address
-from pynori.runtime.net.http_connection import Connection
+from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_STREAMED, Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
 
 # Maps the properties of an error response to the attributes of the exception.
@@ -105,13 +105,14 @@ class Node:
 
     def send(self, call: Call, timeout_ms: int, fields: Mapping[str, str] | None = None) -> Reply:
         """Send one request to this node and return its response. Raise NoAnswer if none comes."""
+        fields = {**(fields or {}), END_MARK_FIELD: MARK_STREAMED}
         if call.body is not None:
-            fields = {**(fields or {}), LITERAL_IDS_FIELD: "true"}
+            fields[LITERAL_IDS_FIELD] = "true"
         connection = self._connection(timeout_ms)
         try:
             connection.socket.settimeout((timeout_ms + call.more_ms) / 1_000)
             with on_cancel(partial(socket.socket.shutdown, connection.socket, socket.SHUT_RDWR)):
-                reply = Reply(*connection.ask(call.method, call.path, call.body, fields or {}), b"")
+                reply = Reply(*connection.ask(call.method, call.path, call.body, fields), b"")
                 if call.streams and reply.status == 200:
                     reply.pieces = self._pieces(connection)
                     next(reply.pieces)  # from here on, its end closes the connection

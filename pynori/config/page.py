@@ -77,7 +77,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("IDENTITY_TRIES_MAX", "attempts to find a free number for an id", "Retry the request."),
     ),
     "HTTP": (
-        Limit("REQUEST_LINE_SIZE_BYTES_MAX", "the path of a request, and a header field", "Send the query as a body."),
+        Limit("REQUEST_LINE_SIZE_BYTES_MAX", "the path and query of a request", "Send the query as a body."),
         Limit("REQUEST_HEAD_SIZE_BYTES_MAX", "all header fields", "Send fewer cookies and fields."),
         Limit("REQUEST_HEADERS_MAX", "the number of header fields", "Send fewer fields."),
         Limit("REQUEST_BODY_SIZE_BYTES_MAX", "a body that is not streamed", "Send a bulk insert, or several requests."),

@@ -32,6 +32,30 @@ prefers. A short stream of documents by prefix or of a query's results is sent i
 A single document that is read by id may be sent uncompressed at any size. `Http.UseResponseCompression=false`
 turns response compression off.
 
+## Complete responses
+
+The server cuts a streamed response if it fails, stops, or the caller loses its permission. A proxy can hide that, and
+end the response in good order: nginx does so over HTTP/1.0 with TLS, and HAProxy for clients of HTTP/2. JSON and dumps
+have an end of their own, but JSON lines and CSV have none.
+
+A request with `Pynori-End-Mark: always` gets a random mark at the end of a body with status 200, and the same field of
+the response names it. The body is complete only if it ends with the mark, which is not part of the content. With
+`Pynori-End-Mark: streamed`, only a response without `Content-Length` gets a mark. Attachments that are streamed get
+none, because their size is known. The Python client, the command line and the Studio check and remove the mark.
+
+```sh
+curl --fail -H 'Pynori-End-Mark: always' -D head.txt -o shop.jsonl "$URL/databases/shop/export"
+mark=$(tr -d '\\r' < head.txt | sed -n 's/^pynori-end-mark: //Ip')
+test -n "$mark" && test "$(tail -c 32 shop.jsonl)" = "$mark" && truncate -s -32 shop.jsonl
+```
+
+## Request heads
+
+Several lines of one header field mean the same as one line with their values joined. `Host`, `Origin`, `Expect`,
+`If-Match`, `If-None-Match` and the fields that describe the encoding of the body may appear only once. A single field,
+such as `Cookie`, may fill the whole head of 32 KB. The target may be a whole URL, whose host then replaces `Host`.
+`OPTIONS /` and `OPTIONS *` respond like `/readyz`.
+
 ## Conditional changes of the configuration
 
 `GET /databases/{db}/definition?kind=KIND&name=NAME` returns a part of a database's configuration as `Definition`, and

@@ -81,6 +81,7 @@ CLUSTER_ADMIN = Permission.CLUSTER_ADMIN
 
 _ROWS: tuple[Route, ...] = (
     Route("GET", "/", studio.start, NONE),
+    Route("OPTIONS", "/", monitoring.ready, NONE),
     audited(Route("POST", "/admin/alerts/dismiss", monitor.dismiss, READ)),
     Route("DELETE", "/admin/analyzers", code_definitions.delete_analyzer, OPERATOR),
     whole("PUT", "/admin/analyzers", code_definitions.put_analyzers, OPERATOR),

@@ -88,8 +88,8 @@ def test_the_corpus_is_there() -> None:
             b"GET /" + b"a" * REQUEST_LINE_SIZE_BYTES_MAX + b" HTTP/1.1\r\nHost: a\r\n\r\n",
         ),
         (
-            "REQUEST_LINE_SIZE_BYTES_MAX",
-            b"GET /echo HTTP/1.1\r\nHost: a\r\nX: " + b"a" * REQUEST_LINE_SIZE_BYTES_MAX + b"\r\n\r\n",
+            "REQUEST_HEAD_SIZE_BYTES_MAX",
+            b"GET /echo HTTP/1.1\r\nHost: a\r\nX: " + b"a" * REQUEST_HEAD_SIZE_BYTES_MAX + b"\r\n\r\n",
         ),
         (
             "REQUEST_HEADERS_MAX",

@@ -5,7 +5,7 @@ import subprocess
 import sys
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.studio.conftest import (
     LARGE,
@@ -85,6 +85,22 @@ def test_exports_are_long_exact_and_report_errors(page: Page, scenario: Scenario
         press(page, label)
         expect(page.get_by_role("alert")).to_contain_text(f"{name} was not saved")
         expect(page.get_by_role("alert")).to_contain_text("too hot")
+
+
+def test_an_export_that_a_proxy_has_cut_in_good_order_is_not_saved(page: Page, scenario: Scenario, db: str) -> None:
+    def cut(route: Route) -> None:
+        response = route.fetch()
+        first_line = response.body().splitlines(keepends=True)[0]
+        route.fulfill(body=first_line, headers={**response.headers, "content-length": str(len(first_line))})
+
+    open_notes(page, scenario, db, 2)
+    with page.expect_download() as download:
+        press(page, "Export JSON")
+    assert download.value.path().read_text().endswith("}\n")
+    page.route("**/streams/queries*", cut)
+    for label, name in (("Export CSV", "results.csv"), ("Export JSON", "results.jsonl")):
+        press(page, label)
+        expect(page.get_by_role("alert")).to_contain_text(f"{name} was not saved")
 
 
 def test_copied_queries_run(page: Page, scenario: Scenario, db: str) -> None:

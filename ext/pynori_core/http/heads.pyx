@@ -9,7 +9,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_DecodeASCII
 
 cdef enum:
-    TARGET_BYTES_MAX = 8192            # of the request target, and of one field
+    TARGET_BYTES_MAX = 8192            # of the request target, and of one field of a plain request
     HEAD_BYTES_MAX = 32768             # of target and fields together
     FIELDS_MAX = 100
     LINES_KEPT = 24                    # of the last head

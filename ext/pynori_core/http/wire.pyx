@@ -155,15 +155,16 @@ cdef class Wire:
         name = name.lower()
         self.head_size += size
         self.field_count += 1
-        if size > TARGET_BYTES_MAX:
-            self.refuse_head("REQUEST_LINE_SIZE_BYTES_MAX")
         if self.head_size > HEAD_BYTES_MAX:
             self.refuse_head("REQUEST_HEAD_SIZE_BYTES_MAX")
         if self.field_count > FIELDS_MAX:
             self.refuse_head("REQUEST_HEADERS_MAX")
-        if name in self.fields and name in SINGLE_FIELDS:
-            self.refuse_twice(name)
-        self.fields[name] = value.rstrip(b" \t")
+        value = value.rstrip(b" \t")
+        if name in self.fields:
+            if name in SINGLE_FIELDS:
+                self.refuse_twice(name)
+            value = join_field_values(name, self.fields[name], value)
+        self.fields[name] = value
 
     # ---- requests to responses
 
@@ -205,6 +206,18 @@ cdef class Wire:
     def count(self, RequestBase request not None, int status):
         """Count a request that has its response."""
         wire_count(self, request, status)
+
+
+cdef bytes join_field_values(bytes name, bytes earlier, bytes later):
+    """Return the value of a field that has several lines, as one line would give it (RFC 9110, 5.3).
+
+    A line that only repeats the value adds nothing, so a field that is not a list survives being sent twice.
+    """
+    if not earlier or earlier == later:
+        return later
+    if not later:
+        return earlier
+    return earlier + (b"; " if name == b"cookie" else b", ") + later
 
 
 cdef inline bint wire_is_idle(Wire wire) except -1:
@@ -304,6 +317,9 @@ cdef double wire_respond(Wire wire, RequestBase request, Response response) exce
         request.release()
     if wire.transport is None or wire.closing:
         return 0
+    if request.fields.get(b"pynori-end-mark") == b"always":
+        response = wire.mark_whole(response)
+        fields = response.fields
     lines = wire_freshness(wire, request)
     if lines:
         fields += lines

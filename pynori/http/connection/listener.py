@@ -72,8 +72,9 @@ NOT_TLS = "this server requires TLS. Use an https address and a client certifica
 CHANNEL_PATH = "/cluster/channel"
 PROBE_PATHS = ("/health/quick", "/healthz", "/livez", "/readyz")
 # How the requests of other nodes and of probes begin. They are served when clients have taken all places.
-URGENT_STARTS = tuple(
-    f"{method} {path}".encode() for method in ("GET", "HEAD") for path in (CHANNEL_PATH, *PROBE_PATHS)
+URGENT_STARTS = (
+    *(f"{method} {path}".encode() for method in ("GET", "HEAD") for path in (CHANNEL_PATH, *PROBE_PATHS)),
+    b"OPTIONS / ",
 )
 OVERLOADED = (
     status_line(503) + b"Retry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n"

@@ -24,6 +24,7 @@ class _ProbeListener(Listener):
     def __init__(self, main: Listener) -> None:
         paths = PROBE_PATHS + DETAILS if main.server.settings.health_details else PROBE_PATHS
         routes = [route for route in ROUTES if route.path in paths and route.path != "/health"]
+        routes += [route for route in ROUTES if route.method == "OPTIONS"]  # HAProxy's default check
         if "/health" in paths:
             routes.append(Route("GET", "/health", monitoring.without_causes, Permission.NONE))
         router = Router(routes, is_whole_api=False)

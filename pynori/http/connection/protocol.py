@@ -28,6 +28,7 @@ from pynori.http.connection.admission import Admission
 from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.body import GZIP, ZSTD, BodyBroken, BodyStream, BufferedBody
 from pynori.http.core.compression import answer_coding, coding_fields, compress, compress_chunks
+from pynori.http.core.end_mark import choose_mark, mark_fields, mark_whole, with_evident_end
 from pynori.http.core.head import (
     BODY_FIELDS,
     body_coding,
@@ -35,6 +36,7 @@ from pynori.http.core.head import (
     head_too_large,
     is_passed_over,
     takes_gzip,
+    to_origin_form,
     without_offer,
 )
 from pynori.http.core.intake import hand_over, may_read_on
@@ -244,6 +246,8 @@ class Connection(Wire, asyncio.Protocol):
             self.send_continue()
 
     def make_request(self, version: str) -> Request:
+        if not self.target.startswith(b"/"):
+            self.target = to_origin_form(self.parser.get_method(), self.target, self.fields, version)
         path, _, query = self.target.decode("latin-1").partition("?")
         method = "RESET" if self.is_reset else self.parser.get_method().decode("ascii")
         self.is_reset = False
@@ -422,6 +426,7 @@ class Connection(Wire, asyncio.Protocol):
 
     coding_fields = staticmethod(coding_fields)
     compress = staticmethod(compress)
+    mark_whole = staticmethod(mark_whole)
 
     async def send_stream(self, request: Request, response: StreamResponse) -> None:
         """Write an answer that is made while it is sent."""
@@ -439,6 +444,8 @@ class Connection(Wire, asyncio.Protocol):
             fields += b"Content-Length: %d\r\n" % response.size_bytes
         elif response.content_type != PACKED and (coding := answer_coding(request)):
             fields += coding_fields(coding)
+        if mark := choose_mark(request, response):
+            fields += mark_fields(mark)
         if chunked:
             fields += b"Transfer-Encoding: chunked\r\n"
         if close:
@@ -450,7 +457,7 @@ class Connection(Wire, asyncio.Protocol):
         transport.write(listener.head(response.status, response.content_type) + fields + b"\r\n")
         if request.method == "HEAD":
             await close_chunks(response.chunks)
-        elif not await self.send_chunks(response.chunks, chunked, coding):
+        elif not await self.send_chunks(response.chunks, chunked, coding, mark):
             return
         if self.transport is not None:
             if chunked and request.method != "HEAD":
@@ -463,14 +470,15 @@ class Connection(Wire, asyncio.Protocol):
                 self.close(linger=True)
 
     async def send_chunks(
-        self, chunks: Iterator[bytes] | AsyncIterator[bytes], chunked: bool, coding: bytes = b""
+        self, chunks: Iterator[bytes] | AsyncIterator[bytes], chunked: bool, coding: bytes, mark: bytes
     ) -> bool:
         """Write all pieces, no faster than the client reads; False when the connection ended before they did.
 
         The status is out: a failure can only end the connection.
         """
+        content = with_evident_end(gather(chunks), mark)
         try:
-            async for piece in compress_chunks(gather(chunks), coding) if coding else gather(chunks):
+            async for piece in compress_chunks(content, coding) if coding else content:
                 transport = self.transport
                 if transport is None:
                     return False

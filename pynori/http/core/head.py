@@ -15,7 +15,23 @@ from pynori.runtime.net.channel import UPGRADE
 
 WEBSOCKET = "websocket"
 HOST = re.compile(rb"[A-Za-z0-9._~%!$&'()*+,;=\[\]:-]+")
+ABSOLUTE_FORM = re.compile(rb"https?://([^/?#]+)/?(.*)", re.IGNORECASE)
 BODY_FIELDS = frozenset((b"content-length", b"transfer-encoding"))
+
+
+def to_origin_form(method: bytes, target: bytes, fields: dict[bytes, bytes], version: str) -> bytes:
+    """Return the path and query of a target that is a whole URL, whose host then replaces Host (RFC 9112, 3.2.2).
+
+    `OPTIONS *` asks about the server, like `OPTIONS /`. Any other target is left for `check_head` to refuse.
+    """
+    if method == b"OPTIONS" and target == b"*":
+        return b"/"
+    url = ABSOLUTE_FORM.fullmatch(target)
+    if url is None:
+        return target
+    if b"host" in fields or version == "1.0":  # HTTP/1.1 requires the field in any case
+        fields[b"host"] = url[1]
+    return b"/" + url[2]
 
 
 def check_head(request: Request, version: str) -> None:
@@ -24,7 +40,7 @@ def check_head(request: Request, version: str) -> None:
     if version not in ("1.0", "1.1"):
         raise BadRequest(f"the HTTP version must be 1.0 or 1.1, got {version}")
     if not request.path.startswith("/"):
-        raise BadRequest("the request target must be a path that begins with '/'")
+        raise BadRequest("the request target must be a path that begins with '/', or an http or https URL")
     url = request.url
     if "#" in url or not url.isascii():
         raise BadRequest("the request target contains a character that must be percent-encoded")

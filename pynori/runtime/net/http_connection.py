@@ -3,7 +3,8 @@
 httptools reads the answers. `http.client` takes longer for a head than a server for a small query. It also sends a body
 apart from its head, and a request that arrives in two pieces costs the server two reads.
 
-Every failure is an OSError, after which the caller closes the connection.
+Every failure is an OSError, after which the caller closes the connection. That includes a body without the end mark
+that its response has named, for a proxy may end a response in good order although the server has cut it.
 """
 
 from __future__ import annotations
@@ -18,6 +19,12 @@ from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls
 
+# A request with this header field asks for a mark at the end of the body. The same field of the response names it.
+END_MARK_FIELD = "Pynori-End-Mark"
+MARK_STREAMED = "streamed"  # only if the body is made while it is sent
+MARK_ALWAYS = "always"  # for a body whose format has no end of its own
+
+_MARK_NAME = END_MARK_FIELD.lower()
 _is_target = re.compile(r"[!-~]+").fullmatch
 _is_value = re.compile(r"[\t -~\x80-\xff]*").fullmatch
 
@@ -72,6 +79,11 @@ class Connection:
         """Of the last answer."""
         return self._answer.status
 
+    @property
+    def end_mark(self) -> str:
+        """The mark with which the body of the last response must end, or "" if the server has named none."""
+        return self._answer.fields.get(_MARK_NAME, "") if self.status == 200 else ""
+
     def close(self) -> None:
         self.is_reusable = False
         self.socket.close()
@@ -98,6 +110,7 @@ class Connection:
             head_bytes += size
         if method == "HEAD":
             answer.parser, answer.has_ended = httptools.HttpResponseParser(answer), True  # the other waits for a body
+            answer.fields.pop(_MARK_NAME, None)
         return answer.status, answer.fields
 
     def upgrade(self, target: str, protocol: str) -> None:
@@ -116,7 +129,21 @@ class Connection:
             raise ConnectionError(f"the upgrade got '{status_line}'. A proxy must pass on Upgrade and Connection.")
 
     def pieces(self) -> Iterator[bytes]:
-        """The body of the answer, as it arrives."""
+        """Yield the body of the response as it arrives, without its end mark."""
+        mark = self.end_mark
+        return self._pieces_before(mark.encode("latin-1")) if mark else self._framed_pieces()
+
+    def _pieces_before(self, mark: bytes) -> Iterator[bytes]:
+        held = b""
+        for piece in self._framed_pieces():
+            held += piece
+            if len(held) > len(mark):
+                yield held[: -len(mark)]
+                held = held[-len(mark) :]
+        if held != mark:
+            raise ConnectionError("the response is incomplete")
+
+    def _framed_pieces(self) -> Iterator[bytes]:
         answer = self._answer
         while answer.pieces or not answer.has_ended:
             if answer.pieces:

@@ -6,6 +6,9 @@ import { type Json, parse, parseStatistics, stringify } from "./json";
 /** Keeps the server from completing an id that happens to end in the database's IdentityPartsSeparator. */
 export const LITERAL_IDS = { "Pynori-Literal-Ids": "true" };
 
+/** A request asks for an end mark in this header, and the response names the mark with which its body must end. */
+const END_MARK = "Pynori-End-Mark";
+
 /** A request to the server. Its path is relative to the server's root. */
 export interface Call {
   path: string;
@@ -106,8 +109,20 @@ function idempotencyKey(call: Call): Record<string, string> {
   return { "Pynori-Idempotency-Key": crypto.getRandomValues(new Uint32Array(4)).join("-") };
 }
 
+/** Returns the header that asks for an end mark. JSON needs none, because a part of it cannot be parsed. */
+const endMarkWish = (call: Call): Record<string, string> => (call.as === "blob" ? { [END_MARK]: "always" } : {});
+
+/** Returns a body without its end mark. It fails if the mark is missing: a proxy may hide that a response was cut. */
+async function completeBody(response: Response): Promise<Blob> {
+  const body = await response.blob();
+  const mark = response.headers.get(END_MARK);
+  if (!mark) return body;
+  if ((await body.slice(-mark.length).text()) !== mark) throw new Error("The response is incomplete.");
+  return body.slice(0, -mark.length, body.type);
+}
+
 async function readBody(response: Response, as: Call["as"]): Promise<unknown> {
-  if (as === "blob") return response.blob();
+  if (as === "blob") return completeBody(response);
   const text = await response.text();
   return as === "text" ? text : !text ? null : as === "exact" ? parse(text) : parseStatistics(text);
 }
@@ -152,7 +167,7 @@ export async function askOnce<Value>(call: Call, abort?: AbortSignal): Promise<A
     const response = await fetch(urlOf(call.path), {
       method: methodOf(call),
       body: bodyOf(call),
-      headers: { ...LITERAL_IDS, ...idempotencyKey(call), ...call.headers },
+      headers: { ...LITERAL_IDS, ...idempotencyKey(call), ...endMarkWish(call), ...call.headers },
       signal: abort,
       cache: "no-store",
     });
