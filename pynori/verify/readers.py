@@ -6,19 +6,33 @@ types of the real one, by the statements of the task itself. Both sides are then
 
 from __future__ import annotations
 
+import re
 from abc import abstractmethod
-from collections.abc import Callable, Iterator, Sequence
-from typing import Any, ClassVar, Final
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any, ClassVar, Final, NamedTuple
 
 from pynori.etl.targets.dialects import Column, Dialect, MySql, PostgreSql, Relation, Sqlite
+from pynori.etl.targets.sql_catalogs import MySqlCatalog
 from pynori.sql.addresses import Kind, SqlAddress
 from pynori.sql.connections import sql_errors
 
 Row = tuple[Any, ...]  # the id, and the values of some columns
-Group = tuple[list[str], list[dict[str, Any]]]  # the ids of some rows, and their fields, which have the same names
 
 _EXPECTED: Final = "pynori_expected"
 _MYSQL_GEOMETRY: Final = ("geom", "point", "linestring", "polygon", "multi")  # these types have no cast
+# A default that is a literal, as the catalogs print it: perhaps in parentheses, and in PostgreSQL with a cast.
+_LITERAL: Final = re.compile(
+    r"""\(*(?:[-+]?[\d.]+(?:e[-+]?\d+)?|[bx]?'(?:[^']|'')*'|null|true|false|array\[])\)*(?:::[\w .,"()[\]]+)?""",
+    re.IGNORECASE,
+)
+
+
+class Group(NamedTuple):
+    """Rows whose fields have the same names."""
+
+    ids: list[str]  # of their documents
+    rows: list[dict[str, Any]]
+    defaults: Mapping[Column, str]  # the other columns that are compared, each with the SQL for its value
 
 
 class Reader(Dialect):
@@ -48,8 +62,8 @@ class Reader(Dialect):
         """Return the rows of each group as the table would hold them. Raises: Refused."""
         temporary = self._temporary_like(relation, columns)
         converted = []
-        for ids, rows in groups:
-            self.insert(temporary, ids, rows)
+        for group in groups:
+            self._insert_group(temporary, group)
             converted.append(self._fetch(self._select(temporary, columns), []))
             if len(converted) < len(groups):
                 self._execute(f"DELETE FROM {temporary.quoted}", [])
@@ -74,6 +88,22 @@ class Reader(Dialect):
                 # The collation may take other ids for equal to the last one, and the next page would leave them out.
                 ids = [_id_of(id) for (id,) in rows] + self._ids_where(relation, f"{name} = {self.mark}", last)
             yield list(dict.fromkeys(ids))
+
+    def constant_defaults(self, relation: Relation) -> dict[str, str]:
+        """Return the SQL for each column's default, by name. Expressions are left out, since their values may vary."""
+        defaults = {name: "NULL" if default is None else default for name, default in self._defaults(relation)}
+        return {name: default for name, default in defaults.items() if _LITERAL.fullmatch(default)}
+
+    @abstractmethod
+    def _defaults(self, relation: Relation) -> Sequence[Row]:
+        """Return the name of each column with the SQL for its default, or with None."""
+
+    def _insert_group(self, temporary: Relation, group: Group) -> None:
+        """Fill the empty temporary table, which has no defaults of its own."""
+        self.insert(temporary, group.ids, group.rows)
+        if group.defaults:
+            values = (f"{self._name(column)} = {self._escaped(value)}" for column, value in group.defaults.items())
+            self._execute(f"UPDATE {temporary.quoted} SET {', '.join(values)}", [])
 
     @abstractmethod
     def _distinct(self, column: Column) -> str:
@@ -119,6 +149,15 @@ class PostgreSqlReader(Reader, PostgreSql):
         super()._begin()
         self._cursor.execute("SET LOCAL extra_float_digits = 3; SET LOCAL client_min_messages = warning")
 
+    def _defaults(self, relation: Relation) -> Sequence[Row]:
+        statement = """
+            SELECT attname, coalesce(pg_get_expr(adbin, adrelid), pg_get_expr(typdefaultbin, 0))
+            FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+            LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
+            WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped
+        """
+        return self._execute(statement, [relation.quoted])
+
     def _distinct(self, column: Column) -> str:
         return f'{self._exact(column)} COLLATE "C"'
 
@@ -141,13 +180,24 @@ class MySqlReader(Reader, MySql):
         row_hash = f"SHA2(IFNULL(CONCAT({values}), RAND()), 224)"  # a row beyond max_allowed_packet equals none
         select = f"SELECT IFNULL(SUM(CAST(CONV(LEFT({row_hash}, 16), 16, 10) AS UNSIGNED)), 0) FROM"
         temporary = self._temporary_like(relation, columns)
-        self.insert(temporary, *group)
+        self._insert_group(temporary, group)
         expected = int(self._execute(f"{select} {temporary.quoted}", [])[0][0])
         stored = 0
         for condition, parameters in self._matching(relation, ids):
             statement = f"{select} {self._escaped(relation.quoted)} WHERE {condition}"
             stored += int(self._execute(statement, parameters)[0][0])
         return stored == expected != 0
+
+    def _defaults(self, relation: Relation) -> Sequence[Row]:
+        """MariaDB lists a default as SQL. MySQL lists a literal without its quotes."""
+        assert isinstance(self.catalog, MySqlCatalog)
+        statement = """
+            SELECT COLUMN_NAME,
+                   IF(VERSION() LIKE '%%MariaDB%%' OR EXTRA LIKE '%%GENERATED%%' OR DATA_TYPE REGEXP 'bit|binary',
+                      COLUMN_DEFAULT, QUOTE(COLUMN_DEFAULT))
+            FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s
+        """
+        return self._execute(statement, self.catalog.locate(relation.quoted))
 
     def _distinct(self, column: Column) -> str:
         is_text = "char" in column.type or "text" in column.type
@@ -166,6 +216,10 @@ class SqliteReader(Reader, Sqlite):
         """It takes no write lock, and puts no document into a temporary file."""
         self._cursor.execute("PRAGMA temp_store = MEMORY")
         self._cursor.execute("BEGIN")
+
+    def _defaults(self, relation: Relation) -> Sequence[Row]:
+        attributes = self.catalog.layout(relation.quoted).attributes
+        return [(name, attribute.default) for name, attribute in attributes.items()]
 
     def _distinct(self, column: Column) -> str:
         return f"{self._name(column)} COLLATE BINARY"

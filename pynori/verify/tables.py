@@ -1,6 +1,7 @@
 """Compares the documents of an ETL script with the rows of its SQL tables.
 
-Only the columns that a row is loaded with count. An insert-only table must have a document's rows, and may have more.
+The columns that the task writes count: those that a row is loaded with, and those that it resets to their defaults. An
+insert-only table must have a document's rows, and may have more.
 
 A *stray* is an id that has rows, although the script reads no document with that id. `outgoing.py` describes the
 methods of a comparison.
@@ -21,6 +22,7 @@ from pynori.etl.source import Change, is_possible_id
 from pynori.etl.targets.base import Refused
 from pynori.etl.targets.dialects import Column, Relation
 from pynori.etl.targets.sql import Rows, SqlTarget, Table
+from pynori.etl.targets.sql_tables import Fields, TargetTable
 from pynori.text.filters import lower
 from pynori.verify.outgoing import PAGE_ITEMS, OutgoingComparison, Sides
 from pynori.verify.readers import READERS, Group, Reader, Row
@@ -49,6 +51,9 @@ class _ReadTarget(SqlTarget):
     def relation(self, table: Table) -> Relation:
         return self._relation(table)
 
+    def target_table(self, table: Table) -> TargetTable:
+        return self._target_table(table)
+
     def rows(self, entries: Sequence[Entry]) -> dict[Table, Rows]:
         """Return the rows with the contents of their attachments. Raises: Refused."""
         rows = self._rows(entries)
@@ -59,7 +64,7 @@ class _ReadTarget(SqlTarget):
 
 
 class _Expected(NamedTuple):
-    """A row, and the positions of the values that the script has given."""
+    """A row, and the positions of the values that are compared."""
 
     row: Row
     positions: tuple[int, ...]
@@ -79,12 +84,15 @@ class TableComparison(OutgoingComparison):
         self._replaced = [table for table in self._target.tables if not table.is_insert_only]
         # Set to a reason once an id column turns out to store ids in another form. Then no row is surely a stray.
         self._respelling = ""
+        self._defaults: dict[Table, dict[str, str]] = {}  # see `Reader.constant_defaults`; read once for each page
+        self._unknown_defaults: set[str] = set()  # the reset columns that could not be compared, as table.column
 
     def close(self) -> None:
         self._target.close()
 
     def compare_entries(self, entries: Sequence[Entry]) -> Findings:
         findings: Findings = {}
+        self._defaults = {}
         for part in self._target.parts(entries):
             findings |= self._compare_part(part)
         return findings
@@ -145,7 +153,11 @@ class TableComparison(OutgoingComparison):
 
     def notes(self) -> list[str]:
         names = [table.name for table in self._target.tables if table.is_insert_only]
-        return super().notes() + [f"Extra rows are allowed in the insert-only table {name}." for name in names]
+        notes = super().notes() + [f"Extra rows are allowed in the insert-only table {name}." for name in names]
+        if self._unknown_defaults:
+            listed = ", ".join(sorted(self._unknown_defaults))
+            notes.append(f"Compared only where the script gives a value, for lack of a constant default: {listed}.")
+        return notes
 
     def _tables_with(self, ids: Sequence[str], tables: Sequence[Table]) -> dict[str, list[str]]:
         """Look up the ids in the tables, and return the names of the tables that have rows for each.
@@ -185,8 +197,8 @@ class TableComparison(OutgoingComparison):
         Return the findings by id, and the ids of which the table has none of the expected rows.
         """
         reader, relation = self._target.reader, self._target.relation(table)
-        groups = [part for group in rows.values() for part in self._without_ignored(table, group)]
-        columns_by_group = [list(reader.columns_of(relation, fields[0])) for _, fields in groups]
+        groups = self._compared_groups(table, rows)
+        columns_by_group = [[*reader.columns_of(relation, group.rows[0]), *group.defaults] for group in groups]
         columns = list(dict.fromkeys(column for group in columns_by_group for column in group))
         if len(groups) == 1 and reader.has_exactly(relation, columns, ids, groups[0]):
             return {}, set()
@@ -225,18 +237,46 @@ class TableComparison(OutgoingComparison):
                 raise Refused(f"the column {relation.id_column.name} of {table.name} changes the id")
         return {id: findings[id] for id in ids if id in findings}, absent
 
+    def _compared_groups(self, table: Table, rows: Rows) -> list[Group]:
+        """Group the rows by the columns that are compared. Raises: Refused."""
+        groups = []
+        for ids, group_rows in rows.values():
+            defaults = self._reset_defaults(table, group_rows[0])
+            names = [*group_rows[0], *(column.name for column in defaults)]
+            is_stable = self.volatile_by_id.keys().isdisjoint(ids)
+            if is_stable and not any(self.is_ignored(ids[0], table.name, name) for name in names):
+                groups.append(Group(ids, group_rows, defaults))
+            else:
+                groups += self._without_ignored(table, Group(ids, group_rows, defaults))
+        return groups
+
+    def _reset_defaults(self, table: Table, row: Fields) -> dict[Column, str]:
+        """Return the columns that the task resets when it writes this row, with their defaults if those are known."""
+        if table.is_insert_only:
+            return {}
+        target_table = self._target.target_table(table)
+        columns = target_table.reset_columns(row)
+        if columns and table not in self._defaults:
+            is_view = target_table.layout.is_view  # it does not show the defaults of its table
+            self._defaults[table] = {} if is_view else self._target.reader.constant_defaults(target_table.relation)
+        defaults = self._defaults.get(table, {})
+        self._unknown_defaults |= {f"{table.name}.{column.name}" for column in columns if column.name not in defaults}
+        return {column: defaults[column.name] for column in columns if column.name in defaults}
+
     def _without_ignored(self, table: Table, group: Group) -> list[Group]:
-        """Return the rows without the fields that are not compared, grouped by the fields that are left."""
-        ids, rows = group
-        is_stable = self.volatile_by_id.keys().isdisjoint(ids)
-        if is_stable and not any(self.is_ignored(ids[0], table.name, name) for name in rows[0]):
-            return [group]
-        groups: dict[tuple[str, ...], Group] = defaultdict(lambda: ([], []))
-        for id, row in zip(ids, rows, strict=True):
+        """Return the rows without the columns that are not compared, grouped by those that are left."""
+        groups: dict[tuple[str | Column, ...], Group] = {}
+        for id, row in zip(group.ids, group.rows, strict=True):
             kept = {name: value for name, value in row.items() if not self.is_ignored(id, table.name, name)}
-            kept_ids, kept_rows = groups[tuple(kept)]
-            kept_ids.append(id)
-            kept_rows.append(kept)
+            volatile = {name.lower() for name in self.volatile_by_id.get(id, {}).get(table.name.lower(), ())}
+            defaults = {
+                column: default
+                for column, default in group.defaults.items()
+                if column.name.lower() not in volatile and not self.is_ignored(id, table.name, column.name)
+            }
+            kept_group = groups.setdefault((*kept, *defaults), Group([], [], defaults))
+            kept_group.ids.append(id)
+            kept_group.rows.append(kept)
         return list(groups.values())
 
 
@@ -249,11 +289,9 @@ def _is_respelled(converted: Sequence[list[Row]], ids: Sequence[str]) -> bool:
 def _differing_keys(converted: Sequence[list[Row]], stored: list[Row]) -> set[str]:
     """Return the ids, in lower case, whose expected and stored rows may differ.
 
-    Several groups load different columns, so their rows cannot be compared whole. All ids are returned then.
+    Rows that are not compared in all columns may be among them although they are equal.
     """
-    if len(converted) > 1:
-        return {lower(row[0]) for rows in (*converted, stored) for row in rows}
-    expected = Counter(converted[0] if converted else ())
+    expected = Counter(row for rows in converted for row in rows)
     return {lower(row[0]) for row, _ in expected.items() ^ Counter(stored).items()}
 
 

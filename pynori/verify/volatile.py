@@ -11,23 +11,40 @@ from dataclasses import replace
 from typing import Final
 
 from pynori.etl.definitions import Transform
+from pynori.js.engine import NAMES_CRYPTO
 
-# `Date` other than with arguments or in `Date.parse` and `Date.UTC`, and `random`.
-_VOLATILE: Final = re.compile(r"(?<![\w$.])Date\b(?!\s*(?::|\(\s*[^\s)]|\.\s*(?:parse|UTC)\b))|\brandom\b")
+# Scripts get the time only from `Date`, and chance only from `Math.random` and `crypto`.
+_VOLATILE: Final = re.compile(r"\b(?:Date|random|crypto)\b")
+_STABLE_DATE: Final = re.compile(r"\bnew\s+Date\s*\((?!\s*(?:\)|\.\.\.))|\bDate\s*(?::|\.\s*(?:parse|UTC)\b)|\.Date\b")
 _PAST_MS: Final = 671_958_427_777  # 7,777 days, 7 hours, 7 minutes and 7.777 seconds: all parts of a date differ
 _SHADOWS: Final = (
     "var Date = function (...given) {{"
-    " const date = new globalThis.Date(...(given.length ? given : [Date.now()]));"
+    " const date = new globalThis.Date(...(new.target && given.length ? given : [Date.now()]));"
     " return new.target ? date : String(date); }};"
     " Date.prototype = globalThis.Date.prototype; Date.parse = globalThis.Date.parse; Date.UTC = globalThis.Date.UTC;"
     " Date.now = () => globalThis.Date.now() - {past_ms};"
     " var Math = Object.create(globalThis.Math, {{ random: {{ value: () => {random} }} }}); "
 )
+_CRYPTO_SHADOW: Final = (
+    "var crypto = {{ ...globalThis.crypto,"
+    " getRandomValues(array) {{"
+    " globalThis.crypto.getRandomValues(array);"
+    " new Uint8Array(array.buffer, array.byteOffset, array.byteLength).fill({byte}); return array; }},"
+    " getRandomValuesBase64: count =>"
+    " globalThis.crypto.getRandomValuesBase64(count).replace(/[^=]/g, '{base64}'),"
+    " randomUUID: () => '{uuid}' }}; "
+)
+_CRYPTO_SHADOWS: Final = (
+    _CRYPTO_SHADOW.format(byte=0, base64="A", uuid="00000000-0000-4000-8000-000000000000"),
+    _CRYPTO_SHADOW.format(byte=255, base64="w", uuid="ffffffff-ffff-4fff-bfff-ffffffffffff"),
+)
 
 
 def variants_of(transform: Transform) -> list[Transform]:
     """Return the script itself if it depends on neither, and otherwise its two variants."""
-    if not _VOLATILE.search(transform.code):
+    if not _VOLATILE.search(_STABLE_DATE.sub(" ", transform.code)):
         return [transform]
     shadows = [_SHADOWS.format(past_ms=0, random=0), _SHADOWS.format(past_ms=_PAST_MS, random=0.9999999999)]
+    if NAMES_CRYPTO.search(transform.code):
+        shadows = [shadow + crypto for shadow, crypto in zip(shadows, _CRYPTO_SHADOWS, strict=True)]
     return [replace(transform, source=shadow + transform.source) for shadow in shadows]

@@ -264,6 +264,52 @@ def test_the_row_of_a_deleted_document_is_extra_beside_another_task(db, sqlite):
     assert found(verify(db)) == {"orders/1": "Extra: rows in t"}
 
 
+@pytest.mark.parametrize(
+    "script",
+    [
+        "loadTot(this)",
+        "const row = { name: this.name }; if (this.phone) row.phone = this.phone; if (this.n) row.n = this.n;"
+        " if (this.tier) row.tier = this.tier; if (this.at) row.at = this.at; loadTot(row)",
+    ],
+)
+def test_a_value_that_the_source_has_erased_is_not_equal(db, sql, script):
+    sql.execute(
+        "CREATE TABLE t (id varchar(40) PRIMARY KEY, name text, phone text, n decimal(5, 2) DEFAULT -1,"
+        " tier varchar(20) NOT NULL DEFAULT 'it''s 5%', at timestamp NULL DEFAULT CURRENT_TIMESTAMP)"
+    )
+    db.put_all({f"orders/{number}": {"name": "a", "phone": "123", "n": 2, "tier": "gold"} for number in (1, 2, 3)})
+    db.define_sql(sql.url, script, "t")
+    db.settle()
+    db.put_all({"orders/1": {"name": "a"}, "orders/2": {"name": "a"}})
+    db.settle()
+    sql.execute("UPDATE t SET at = '2020-01-01 00:00:00'")
+    report = verify(db)
+    assert report["Outcome"] == "Equal" and "constant default: t.at." in report["Notes"][0]
+    sql.execute("UPDATE t SET phone = '123' WHERE id = 'orders/1'")
+    sql.execute("UPDATE t SET tier = 'gold', n = 2 WHERE id = 'orders/2'")
+    assert list(found(verify(db, "--ignore", "phone"))) == ["orders/2"]
+    report = verify(db, "--repair")
+    assert found(report) == {"orders/1": "Different: t (phone)", "orders/2": "Different: t (n, tier)"}
+    assert report["Outcome"] == "Equal"
+    assert sql.execute("SELECT phone, tier FROM t WHERE id <> 'orders/3'") == [(None, "it's 5%")] * 2
+
+
+def test_random_values_of_crypto_make_no_difference_but_a_digest_does(db, sqlite):
+    sqlite.execute("CREATE TABLE t (id text, uuid text, salt text, coin integer, day text, hash text, Rare text)")
+    db.put_all({f"orders/{number}": {"name": "a"} for number in range(20)})
+    script = """const coin = crypto.getRandomValues(new Uint8Array(1))[0] & 1;
+        const row = { uuid: crypto.randomUUID(), salt: crypto.getRandomValuesBase64(8), coin, day: Date(0),
+            hash: crypto.digest('SHA-256', this.name) };
+        if (coin) row.rare = 'yes';
+        loadTot(row)"""
+    db.define_sql(sqlite.url, script, "t")
+    db.settle()
+    sqlite.execute("UPDATE t SET hash = 'x' WHERE id = 'orders/7'")
+    report = verify(db)
+    assert found(report) == {"orders/7": "Different: t (hash)"}
+    assert "t.coin, t.day, t.rare, t.salt, t.uuid." in report["Notes"][0]
+
+
 def test_a_volatile_value_is_left_out_only_for_its_document(db, sqlite):
     sqlite.execute("CREATE TABLE t (id text, n integer)")
     db.put_all({"orders/1": {"n": 1}, "orders/2": {}, "orders/3": {"n": 3}})

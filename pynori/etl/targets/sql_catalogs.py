@@ -163,7 +163,7 @@ class MySqlCatalog(Catalog):
     """
 
     def layout(self, table: str) -> Layout:
-        schema, name = self._locate(table)
+        schema, name = self.locate(table)
         name, is_view, can_roll_back = self._rows(self._TABLE, schema, name)[0]
         escaped = table.replace("%", "%%")
         attributes = {}
@@ -182,7 +182,7 @@ class MySqlCatalog(Catalog):
         return Layout(qualified, attributes, keys, can_update, bool(is_view), bool(can_roll_back))
 
     def references(self, table: str) -> list[Reference]:
-        schema, name = self._locate(table)
+        schema, name = self.locate(table)
         pairs: dict[tuple[str, str], list[tuple[str, str]]] = defaultdict(list)
         for child, constraint, column, referenced in self._rows(self._REFERENCES, schema, schema, name):
             pairs[child, constraint].append((column, referenced))
@@ -194,7 +194,8 @@ class MySqlCatalog(Catalog):
             references.append(Reference(quote_name("mysql", schema, child), own, referenced, follows))
         return references
 
-    def _locate(self, table: str) -> tuple[str, str]:
+    def locate(self, table: str) -> tuple[str, str]:
+        """Return the database and the name of a table."""
         *schema, name = map(_unquoted, table.split("."))
         return schema[0] if schema else self._rows("SELECT DATABASE()")[0][0], name
 

@@ -69,6 +69,11 @@ class TargetTable:
             and self._may_load(name)
         ]
 
+    def reset_columns(self, row: Fields) -> list[Column]:
+        """Return the columns that writing this row sets to their defaults. Raises: Refused."""
+        loaded = self.dialect.columns_of(self.relation, row)
+        return [column for column in self.script_columns if column not in loaded]
+
 
 class TableChange:
     """The change of one table for the documents with these ids. Its methods raise Refused and the driver's errors.
@@ -126,12 +131,14 @@ class TableChange:
         for ids, rows in self._groups:
             dialect.insert(relation, *_without(staying, ids, rows))
         for ids, rows in self._groups_of(self._updated):
-            if dialect.update(relation, self._table.layout, ids, rows, self._absent(rows[0])) < len(ids):
+            if dialect.update(relation, self._table.layout, ids, rows, self._table.reset_columns(rows[0])) < len(ids):
                 # A deletion, also of another transaction, may have cascaded into the table since the rows were counted.
                 dialect.insert(relation, *_without(dialect.count_rows(relation, ids), ids, rows))
         for id, rows in self._keyed.items():
             for row in rows:
-                count = dialect.update(relation, self._table.layout, [id], [row], self._absent(row), self._key)
+                count = dialect.update(
+                    relation, self._table.layout, [id], [row], self._table.reset_columns(row), self._key
+                )
                 if not count and not dialect.has_row(relation, id, self._key, self._key_values(row)):
                     dialect.insert(relation, [id], [row])
                     self._check_stored_key(id, row)
@@ -282,7 +289,7 @@ class TableChange:
         if not table.layout.can_update:
             return False
         if table.layout.is_view:  # it does not know the defaults of its table
-            return not any(self._absent(rows[0]) for _, rows in self._groups)
+            return not any(self._table.reset_columns(rows[0]) for _, rows in self._groups)
         return table.has_unique_id or bool(table.references)
 
     def _find_key(self) -> Key:
@@ -340,10 +347,6 @@ class TableChange:
             is_wanted = [id in wanted for id in owners]
             if any(is_wanted):
                 yield list(compress(owners, is_wanted)), list(compress(rows, is_wanted))
-
-    def _absent(self, row: Fields) -> list[Column]:
-        loaded = self._dialect.columns_of(self._relation, row)
-        return [column for column in self._table.script_columns if column not in loaded]
 
     def _key_values(self, row: Fields) -> list[Any]:
         fields = self._dialect.columns_of(self._relation, row)
