@@ -36,6 +36,8 @@ cdef struct Member:                # how every Env is allocated; other modules k
     uint64_t placed_bytes          # that commits have written to such pages; atomic
     uint64_t logged_bytes          # these and journal_plain_bytes at the last call of release_quiet_memory
     JournalDraft draft             # of the writer
+    uint64_t journals_restored     # after they were deleted (`lost_files.pyx`); atomic
+    bint needs_last_checkpoint     # it is poisoned by nothing but a lost journal; guarded by env.mutex
     # Of the journal step, counted since the checkpoint that began behind the transaction `counted_since`:
     uint64_t counted_since
     uint64_t pages_new

@@ -8,13 +8,14 @@
 Only after 4 may anything be forgotten. While commits go on, step 3 syncs in steps, so that they wait less (`pace.pyx`).
 """
 
+from libc.errno cimport EIDRM
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_POISONED, OK, atomic_add64, atomic_load32, atomic_load64, atomic_load_pointer, atomic_or32,
-    atomic_store64, compare_swap_pointer, condition_broadcast, condition_wait, error_set, mutex_lock, mutex_unlock,
-    now_ms, raise_error, sleep_us,
+    atomic_store64, compare_swap_pointer, condition_broadcast, condition_wait, error_clear, error_set, mutex_lock,
+    mutex_unlock, now_ms, raise_error, sleep_us,
 )
 
 cdef enum:
@@ -45,8 +46,13 @@ cdef void journal_give(Env* env) noexcept nogil:
     mutex_unlock(&env.mutex)
 
 
+cdef inline bint may_checkpoint(const Env* env) noexcept nogil:
+    return env.poison.code == OK or (<const Member*>env).needs_last_checkpoint
+
+
 cdef void env_poison(Env* env, const ErrorDetail* cause) noexcept nogil:
     mutex_lock(&env.mutex)
+    (<Member*>env).needs_last_checkpoint = may_checkpoint(env) and calls_for_last_checkpoint(env, cause)
     if env.poison.code == OK:
         error_set(&env.poison, E_POISONED, "no more writes after a failure: %.180s", cause.text)
         env.poison.errno_ = cause.errno_
@@ -69,10 +75,13 @@ cdef int env_confirm_or_raise(Env* env) except -1:
 
 
 cdef void env_failure(Env* env, ErrorDetail* failure) noexcept nogil:
+    """Callers reopen a failed environment. One without its data file must stay open, so its failure is left out."""
     env_confirm(env, failure)
     mutex_lock(&env.mutex)
     failure[0] = env.poison
     mutex_unlock(&env.mutex)
+    if failure.errno_ == EIDRM:
+        error_clear(failure)
 
 
 cdef inline uint64_t committed_bytes(Env* env) noexcept nogil:
@@ -274,7 +283,7 @@ cdef int checkpoint_run(Env* env, uint64_t reader_wait_ms, ErrorDetail* error) n
     cdef uint64_t threshold
     cdef uint64_t epoch = 0
     cdef int result
-    if env.poison.code != OK:
+    if not may_checkpoint(env):
         memcpy(error, &env.poison, sizeof(ErrorDetail))
         return error.code
     reader = begin(env, &header, &epoch)
@@ -283,7 +292,7 @@ cdef int checkpoint_run(Env* env, uint64_t reader_wait_ms, ErrorDetail* error) n
         return E_BUSY
     result = OK
     if header.checkpoint_txn != env.header.checkpoint_txn or header.log_journal != env.header.log_journal \
-            or header.features_incompatible != env.header.features_incompatible:
+            or header.features_incompatible != env.header.features_incompatible or env.poison.code != OK:
         result = wait_for_readers(env, epoch, reader_wait_ms, error)
         if result == OK:
             result = write_all(env, &header, &pages, error)

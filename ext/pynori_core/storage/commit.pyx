@@ -358,7 +358,7 @@ cdef int write_record(Env* env, SealedTxn* sealed, ErrorDetail* outcome) noexcep
     header.user_txn_last = sealed.user_txn_last
     header.file_pages = sealed.file_pages
     header.time_ms = env.disk.time_ms(env.disk)
-    result = journal_append(&env.journal, &header, record, &cause)
+    result = journal_append(&env.journal, &header, record, &cause) or confirm_files(env, &cause)
     if result != OK:
         error_set(outcome, E_UNKNOWN_OUTCOME, "transaction %llu may or may not be durable: %.160s",
                   <unsigned long long>sealed.txn_id, cause.text)
@@ -396,6 +396,7 @@ cdef void step_locked(Env* env) noexcept nogil:
                 or budget_is_tight(env, atomic_load64(&env.scratch.used_bytes)) or budget_has_grown(env)
         else:
             env_poison(env, &outcome)
+            due = True             # if only a journal is lost, a last checkpoint saves what was in it
     journal_unreserve(&env.journal, sealed.bound_bytes)
     if sealed.callback != NULL:
         sealed.callback(sealed.context, sealed.txn_id, &outcome)
@@ -476,7 +477,7 @@ cdef void checkpoint_end(Env* env, const ErrorDetail* error) noexcept nogil:
 cdef void checkpoint_start(Env* env) noexcept nogil:
     """In a thread of its own, unless one is running. When no thread can be had, the next commit tries again."""
     mutex_lock(&env.mutex)
-    if not env.checkpoint_running and not env.closing and env.poison.code == OK:
+    if not env.checkpoint_running and not env.closing and may_checkpoint(env):
         if env.checkpoint_thread_started:
             thread_join(&env.checkpoint_thread)
         env.checkpoint_thread_started = thread_start(&env.checkpoint_thread, checkpoint_thread_main, env) == 0

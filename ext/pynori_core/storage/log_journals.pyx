@@ -49,10 +49,13 @@ cdef int log_keep(Journal* journal, uint64_t first, uint64_t txn_id, uint64_t la
                 error[0] = cause
                 error.code = E_CORRUPT if cause.code == E_NOT_FOUND else cause.code
                 return error.code
-            reader_close(&reader)
             entry = <JournalFile*>calloc(1, sizeof(JournalFile))
             if entry == NULL:
+                reader_close(&reader)
                 return disk_error(error, ENOMEM, b"open", b"the journals", 0)
+            entry.file = reader.file       # it stays open, so that it can be restored if it is deleted
+            reader.file = NULL
+            reader_close(&reader)
             entry.number, entry.size_bytes, entry.next = number, reader.size_bytes, journal.finished
             journal.finished = entry
             journal.finished_bytes += entry.size_bytes

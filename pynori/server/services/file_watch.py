@@ -4,6 +4,9 @@ A writer that makes no progress may be busy, idle or stuck. So its folder is pro
 module's own, and the disk *hangs* once both have stood still for HANG_MS. A node in that state is worse than a dead one
 unless it steps back: it is not ready, hands over its lead, and refuses the databases that other nodes have too. Its
 reports make their instances rehabs. All that ends when the probe returns.
+
+The engine confirms its files at every commit, and restores deleted journals. This module has it do so for idle
+databases too, and reports the results.
 """
 
 from __future__ import annotations
@@ -13,9 +16,11 @@ import contextlib
 import os
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
+
+from pynori_core.storage import check_open_files
 
 from pynori import limits
 from pynori.cluster.state import ClusterState
@@ -32,7 +37,7 @@ LOOK_MS = 1_000
 PROBE_AFTER_MS = 3_000  # without progress
 HANG_MS = 10_000  # of a probe
 THREADS = 8  # of its own, because those of the server may all be waiting for the disk
-_DATA_FILE = "data.pynori"
+RESTORED_SHOWN_MS = 3_600_000  # how long a restored journal stays a problem
 
 
 @dataclass(slots=True, eq=False)
@@ -47,8 +52,11 @@ class _Writer:
     probe: asyncio.Future[None] | None = None
     probed_ms: float = 0.0
     hangs: bool = False
-    inode: int | None = None  # of the data file; None: not seen yet
-    size_bytes: int = 0  # of the data file, which never shrinks while it is open
+    inode: int | None = None  # of the folder; None: not seen yet
+    index_folder: Path | None = None  # of a database
+    lost_indexes: list[Path] = field(default_factory=list)  # the folders in that one that have lost their files
+    journals_restored: dict[str, int] = field(default_factory=dict)  # by the folder of each open environment
+    has_restored: bool = False  # a journal, between the last two looks
     has_vanished: bool = False
 
 
@@ -73,6 +81,7 @@ class FileWatch(Service):
         self._writers: dict[OpenDatabase, _Writer] = {}
         self.shards: ShardFiles | None = None
         self._shards: _Writer | None = None
+        self._restored: tuple[Problem, float] | None = None  # about the last restored journal, and when it ends
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="pynori-disk-probe")
 
     def is_ready(self) -> bool:
@@ -96,6 +105,12 @@ class FileWatch(Service):
             problems.append(
                 Problem("vanished-files/shards", self.shards.files_lost, advice, severity=Severity.CRITICAL)
             )
+        if self._restored is not None and self._clock.monotonic_ms() < self._restored[1]:
+            problems.append(self._restored[0])
+        for opened, writer in self._writers.items():
+            if writer.lost_indexes and not writer.has_vanished:
+                text = f"the files in {writer.lost_indexes[0]} were deleted, truncated or replaced while they were open"
+                problems.append(Problem("vanished-files/index", text, "Reset the index.", database=opened.name))
         advice = "It can still be read. Back it up at once, or run `pynori database repair`."
         return problems + [
             Problem("vanished-files", _vanish_text(writer), advice, severity=Severity.CRITICAL, database=opened.name)
@@ -125,6 +140,7 @@ class FileWatch(Service):
                 with contextlib.suppress(PynoriError):  # it is being closed
                     handed_over, progress = opened.database.write_counts()
                     writer = self._writers[opened] = known.get(opened) or _Writer(folder, 0, progress, now_ms)
+                    writer.index_folder = writer.index_folder or self._databases.files.index_path(opened.name)
                     self._follow(writer, handed_over, progress, now_ms)
         self._follow(self._system, driver.rounds_begun, driver.rounds_written, now_ms)
         # A probe never waits for a thread, or its age would say nothing about the disk. One thread is kept for the
@@ -159,12 +175,11 @@ class FileWatch(Service):
     # ------------------------------------------------------------ files that vanish
 
     async def _watch_files(self) -> None:
-        loop = asyncio.get_running_loop()
         while True:
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
             # The files of a database are exchanged or removed only by who has its turn.
             watched = {opened: writer for opened, writer in self._writers.items() if self._is_in_use(opened)}
-            gone = await loop.run_in_executor(None, _vanished, [self._system, *watched.values()])
+            gone = await self._find_vanished([self._system, *watched.values()])
             if self._system in gone and not self._state.driver.failure and not self._system.has_vanished:
                 self._system.has_vanished = self._state.has_lost_files = True
                 self._state.driver.fail(StorageFailed(_vanish_text(self._system)))
@@ -182,10 +197,22 @@ class FileWatch(Service):
             return
         if self._shards is None or self._shards.folder != folder:
             self._shards = _Writer(folder, 0, 0, self._clock.monotonic_ms())
-        gone = await asyncio.get_running_loop().run_in_executor(None, _vanished, [self._shards])
+        gone = await self._find_vanished([self._shards])
         if gone and shards.folder == folder:
             shards.files_lost = _vanish_text(self._shards)
             log.error("disk", f"this node stores no puts: {shards.files_lost}")
+
+    async def _find_vanished(self, writers: list[_Writer]) -> list[_Writer]:
+        """Return the writers that have lost their files, and report the journals that the others have restored."""
+        gone = await asyncio.get_running_loop().run_in_executor(None, _vanished, writers)
+        for writer in writers:
+            if writer.has_restored:
+                text = f"journals of {writer.folder} were deleted or replaced while they were open, and were restored"
+                advice = "Stop whatever deletes files named journal.*. They hold acknowledged writes, and are not logs."
+                problem = Problem("vanished-files/journals", text, advice)
+                self._restored = problem, self._clock.monotonic_ms() + RESTORED_SHOWN_MS
+                log.error("disk", f"{text}. {advice}")
+        return gone
 
     def _is_in_use(self, opened: OpenDatabase) -> bool:
         return self._databases.look_up(opened.name.lower())[0] is opened and not self._databases.has_turn(opened.name)
@@ -203,25 +230,35 @@ def probe_disk(folder: Path) -> None:
 
 
 def _vanished(writers: list[_Writer]) -> list[_Writer]:
-    """Return the writers whose folder or data file is gone, is another one, or has shrunk. Blocks.
+    """Have the engine confirm the files of the writers, and return those that have lost theirs. Blocks.
 
-    Only this changes `inode` and `size_bytes`.
+    Only this changes `inode`, `lost_indexes`, `journals_restored` and `has_restored`.
     """
     gone = []
     for writer in writers:
-        try:
-            status = (writer.folder / _DATA_FILE).stat()
-        except FileNotFoundError:
-            if writer.inode is not None or not writer.folder.exists():
-                gone.append(writer)
-        except OSError:
-            continue  # the writer meets and reports errors of the disk
-        else:
-            writer.inode = writer.inode or status.st_ino
-            writer.size_bytes = max(writer.size_bytes, status.st_size)
-            if status.st_ino != writer.inode or status.st_size < writer.size_bytes:
-                gone.append(writer)
+        reports = check_open_files(writer.folder)
+        if writer.index_folder is not None:
+            reports += check_open_files(writer.index_folder)
+        lost = {Path(folder) for folder, _, is_lost in reports if is_lost}
+        writer.lost_indexes = sorted(lost - {writer.folder})
+        restored = {folder: count for folder, count, _ in reports}
+        writer.has_restored = any(count > writer.journals_restored.get(folder, 0) for folder, count in restored.items())
+        writer.journals_restored = restored
+        if _has_moved(writer) or writer.folder in lost:
+            gone.append(writer)
     return gone
+
+
+def _has_moved(writer: _Writer) -> bool:
+    """Return whether the path of a folder leads elsewhere. The engine follows the folder, and cannot tell. Blocks."""
+    try:
+        inode = writer.folder.stat().st_ino
+    except FileNotFoundError:
+        return True
+    except OSError:
+        return False  # the writer meets and reports errors of the disk
+    writer.inode = writer.inode or inode
+    return inode != writer.inode
 
 
 def _hang_text(writer: _Writer) -> str:

@@ -117,7 +117,6 @@ def test_a_database_whose_data_file_shrinks_refuses_writes(tmp_path):
         (node,) = await cluster.of(1)
         await create(node, "A")
         data_file = node.directory / "Databases/db/data.pynori"
-        await until(lambda: any(writer.size_bytes for writer in node.server.file_watch._writers.values()))
         os.truncate(data_file, data_file.stat().st_size - 1)
         await until(lambda: "vanished-files" in keys_of_problems(node))
         await ask(node, "PUT", f"{DB}/docs?id=a", {}, 507)
