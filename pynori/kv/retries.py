@@ -55,13 +55,13 @@ def is_passing(error: RpcError) -> bool:
 class Attempts:
     """`timeout_s` is that of the next attempt."""
 
-    __slots__ = ("_attempt_s", "_deadline", "_failures", "_is_write", "_may_be_applied", "_pause_ms", "_total_s")
+    __slots__ = ("_attempt_s", "_deadline", "_failures", "_may_be_applied", "_pause_ms", "_total_s", "is_write")
 
     def __init__(self, timeout_s: float, is_write: bool) -> None:
         self._total_s = timeout_s
         self._deadline = asyncio.get_running_loop().time() + timeout_s
         self._attempt_s = limits.RPC_CLIENT_ATTEMPT_MS / 1_000
-        self._is_write = is_write
+        self.is_write = is_write
         self._may_be_applied = False
         self._pause_ms = 0
         self._failures: dict[str, RpcError] = {}  # the last one of each node
@@ -86,7 +86,7 @@ class Attempts:
                 raise errors.OutcomeNotKnown(f"the write may have been applied; its repetition failed: {error}")
             raise as_error(error) from None
         self._failures[node] = error
-        self._may_be_applied |= self._is_write and error.code not in _NOT_APPLIED
+        self._may_be_applied |= self.is_write and error.code not in _NOT_APPLIED
         if error.status == Status.DEADLINE_EXCEEDED:
             self._attempt_s *= 2
         pause_s = (self._pause_ms / 2 + SystemRand().below(self._pause_ms // 2 + 1)) / 1_000

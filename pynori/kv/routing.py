@@ -4,6 +4,7 @@ Every node serves every key, so the view only saves a hop. A call never waits fo
 one, and a client works as well when it can reach only the addresses that it was given.
 
 A client stays with the first cluster whose id it sees. Each call names that id, and nodes of other clusters refuse it.
+A cluster has no id until its first write. Until then, calls go only to the nodes that have sent the view or are in it.
 """
 
 from __future__ import annotations
@@ -35,12 +36,13 @@ T = TypeVar("T")
 
 
 class Node:
-    __slots__ = ("avoided_until", "channel", "is_doubtful", "name", "retry_at")
+    __slots__ = ("avoided_until", "channel", "is_doubtful", "is_own", "name", "retry_at")
 
     def __init__(self, address: Address, tls: ClientTls | None) -> None:
         self.channel = Channel(address, tls)
         self.name = address.host_and_port
         self.is_doubtful = False  # by the view
+        self.is_own = False  # it has sent the view or is in it, so it belongs to the client's cluster
         self.avoided_until = 0.0  # after a failure, by the loop's clock
         self.retry_at = 0.0  # of the next connection in the background
 
@@ -72,7 +74,7 @@ class Router:
         if self._follower is not None:
             return
         stream, view = await self.open(methods.WATCH_CLUSTER, ClusterView(), None, self.timeout_s)
-        self._adopt(view)
+        self._adopt_from(stream, view)
         if self._follower is not None or self.is_closed:  # a concurrent call was faster
             stream.close()
             return
@@ -129,9 +131,21 @@ class Router:
         while True:
             node = self._choose(key)
             try:
-                return await node.channel.call(method, request, attempts.timeout_s)
+                response = await node.channel.call(method, request, attempts.timeout_s)
             except RpcError as error:
                 await self._failed(node, error, attempts)
+                continue
+            if not self._cluster_id and attempts.is_write:
+                await self._learn_id(node, attempts.timeout_s)
+            return response
+
+    async def _learn_id(self, node: Node, timeout_s: float) -> None:
+        """Ask for the id that the first write has given to the cluster. The watched view may bring it too late."""
+        with suppress(RpcError, PynoriError):
+            stream, view = await _first_response(node, methods.WATCH_CLUSTER, ClusterView(), timeout_s)
+            stream.close()
+            if not self._cluster_id:
+                self._adopt(view, stream.address)
 
     async def call_once(self, method: Method[Request, Response], request: Request, timeout_s: float | None) -> Response:
         """A call that is repeated only if no server has seen it. Raises: PynoriError."""
@@ -152,7 +166,7 @@ class Router:
         """A stream of responses, and the first of them. Raises: PynoriError."""
         attempts = Attempts(timeout_s, is_write=False)
         while True:
-            node = self._choose(key)
+            node = self._choose(key, may_be_foreign=method.path == methods.WATCH_CLUSTER.path)
             try:
                 return await _first_response(node, method, request, attempts.timeout_s)
             except RpcError as error:
@@ -176,7 +190,7 @@ class Router:
         if self._views is not None and self._views.address == address and len(self._nodes) > 1:
             self._views.close()
 
-    def _choose(self, key: bytes | None) -> Node:
+    def _choose(self, key: bytes | None, may_be_foreign: bool = False) -> Node:
         if self.is_closed:
             raise InvalidArgument("the client is closed")
         now = asyncio.get_running_loop().time()
@@ -187,8 +201,9 @@ class Router:
             if leader.retry_at < now:
                 leader.retry_at = now + limits.RPC_CLIENT_AVOID_MS / 1_000
                 leader.channel.prepare()
+        own = [] if may_be_foreign or self._cluster_id else [node for node in self._nodes.values() if node.is_own]
         return min(
-            self._nodes.values(),
+            own or self._nodes.values(),
             key=lambda node: (max(node.avoided_until, now), not node.channel.is_connected, node.is_doubtful),
         )
 
@@ -199,14 +214,35 @@ class Router:
             with suppress(RpcError, PynoriError):  # calls go on with the last view, and report what is wrong
                 if self._views is None:
                     self._views, first = await self.open(methods.WATCH_CLUSTER, ClusterView(), None, self.timeout_s)
-                    self._adopt(first)
+                    self._adopt_from(self._views, first)
                 with self._views as stream:
                     while (view := await stream.receive()) is not None:
-                        self._adopt(view)
+                        self._adopt(view, stream.address)
             self._views = None
             await asyncio.sleep(limits.RPC_CLIENT_RETRY_MS_MAX / 1_000)
 
-    def _adopt(self, view: ClusterView) -> None:
+    def _adopt_from(self, stream: ClientStream[ClusterView, ClusterView], view: ClusterView) -> None:
+        """Adopt the first view of a stream, or close the stream and raise NodesNotReachable."""
+        try:
+            self._adopt(view, stream.address)
+        except NodesNotReachable:
+            stream.close()
+            self.avoid(stream.address)
+            raise
+
+    def _is_foreign(self, view: ClusterView, sender: Node | None) -> bool:
+        """Tell without an id whether a view is of another cluster. Two single servers may have one name and address."""
+        if not self.view.nodes or (sender is not None and sender.is_own):
+            return False
+        known = {(node.id, node.addr) for node in self.view.nodes}
+        return len(known.intersection((node.id, node.addr) for node in view.nodes)) < 2
+
+    def _adopt(self, view: ClusterView, source: Address) -> None:
+        sender = self._nodes.get(source)
+        if not self._cluster_id and self._is_foreign(view, sender):
+            raise NodesNotReachable(f"{source.host_and_port} does not belong to the cluster that this client has used")
+        if sender is not None:
+            sender.is_own = True
         if self._cluster_id and view.cluster_id not in ("", self._cluster_id):
             raise NodesNotReachable("the node that sends the cluster view has moved to another cluster")
         self._cluster_id = self._cluster_id or view.cluster_id
@@ -218,6 +254,7 @@ class Router:
                     self._nodes[address] = Node(address, self._tls)
                 node = listed[each.id] = self._nodes[address]
                 node.is_doubtful = each.role in DOUBTFUL_ROLES
+                node.is_own = True
         for address, node in list(self._nodes.items()):
             if address not in self._seeds and node not in listed.values():
                 self._nodes.pop(address).channel.close()

@@ -147,6 +147,30 @@ def test_a_client_does_not_follow_its_address_into_another_cluster(tmp_path: Pat
     run(tmp_path, steps)
 
 
+@pytest.mark.parametrize("is_second_used", [False, True])
+@pytest.mark.parametrize("writes", [False, True])
+def test_a_client_of_a_new_server_does_not_fail_over_to_a_stranger(tmp_path, monkeypatch, writes, is_second_used):
+    monkeypatch.setattr("pynori.limits.RPC_VIEW_STEP_MS", 600_000)  # the server dies before its next view
+
+    async def steps(cluster: Cluster) -> None:
+        first, second = await cluster.add(), await cluster.add()
+        if is_second_used:
+            await second.put(KEYS)
+        async with aconnect([f"127.0.0.1:{node.rpc_port}" for node in (first, second)], timeout=30) as client:
+            await (client.put("balance", "100") if writes else client.get("balance"))
+            await cluster.stop(first)
+            client._router.timeout_s = 1
+            for call in (client.get, lambda key: client.put(key, "7")):
+                with pytest.raises(NodesNotReachable):
+                    await call("balance")
+            client._router.timeout_s = 30
+            await cluster.start(first)
+            await client.put("later", "1")
+        assert await first.get([b"later"]) and not await second.get([b"balance", b"later"])
+
+    run(tmp_path, steps)
+
+
 def test_an_emptied_member_refuses_keys_until_an_operator_decides(tmp_path: Path) -> None:
     """Neither the silence of its peers nor a restart makes it a second cluster."""
 
