@@ -287,7 +287,8 @@ cdef int env_close(Env* env, ErrorDetail* error) noexcept nogil:
         thread_join(&env.journal_thread)
     if env.checkpoint_thread_started:
         thread_join(&env.checkpoint_thread)
-    confirm_idle_files(env)
+    if has_named_files(env) and has_data_file(env):    # a program may delete a folder before it closes it
+        confirm_idle_files(env)
     if may_checkpoint(env) and not env.read_only and env.disk.lasting \
             and (env.published_txn != env.header.checkpoint_txn or env.poison.code != OK):
         result = checkpoint_run(env, 0, &closing)

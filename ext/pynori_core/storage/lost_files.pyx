@@ -55,6 +55,10 @@ cdef FileState file_state(DiskFile* file, uint64_t size_bytes) noexcept nogil:
     return FILE_TRUNCATED if result == 0 and present_bytes < size_bytes else FILE_IN_PLACE
 
 
+cdef bint has_data_file(Env* env) noexcept nogil:
+    return file_state(env.pager.file, atomic_load64(&env.pager.file_pages) << PAGE_SHIFT) == FILE_IN_PLACE
+
+
 cdef int report_loss(const DiskFile* file, int errno_value, ErrorDetail* error) noexcept nogil:
     error_set(error, E_IO, "files were deleted, truncated or replaced while they were open: %s", file.name)
     error.errno_ = errno_value
@@ -114,7 +118,7 @@ cdef int confirm_files(Env* env, ErrorDetail* error) noexcept nogil:
     cdef int result
     if not has_named_files(env):
         return OK
-    if file_state(env.pager.file, atomic_load64(&env.pager.file_pages) << PAGE_SHIFT) != FILE_IN_PLACE:
+    if not has_data_file(env):
         return report_loss(env.pager.file, EIDRM, error)
     if seals != NULL and file_state(seals.file, 0) != FILE_IN_PLACE:
         return report_loss(seals.file, EIDRM, error)
