@@ -497,6 +497,12 @@ class NoLeader(Unavailable):
     code = "no_leader"
 
 
+class ShardFilesLost(Unavailable):
+    """Nodes have lost their key-value shards, and store no puts until an operator acts. Nothing was written."""
+
+    code = "shard_files_lost"
+
+
 class NodeIsPassive(Unavailable):
     """This node does not belong to a cluster yet."""
 

@@ -49,7 +49,7 @@ def is_passing(error: RpcError) -> bool:
     return (
         error.status in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, Status.CANCELLED)
         or error.code in (errors.Overloaded.code, errors.UnknownOutcome.code)
-    ) and error.code != WRONG_PEER
+    ) and error.code not in (WRONG_PEER, errors.ShardFilesLost.code)
 
 
 class Attempts:

@@ -102,12 +102,13 @@ class Host:
         self._control.watches.add_shards(self._control.used.update())
         node.on_search()
 
-    def refuse_writes(self, reason: str) -> None:
-        """Take no puts on this node, such as for lack of space; with "", take them again.
+    def refuse_writes(self, reason: str, has_lost_files: bool = False) -> None:
+        """Take no puts on this node, for lack of space or after a loss of files; with "", take them again.
 
         Its shards go on without it where most of their voters are healthy. In the others, puts fail with the reason.
         """
         self._node.low_disk = reason
+        self._node.has_lost_files = has_lost_files
         self._control.flags_changed()
         if reason:
             self._control.moves.give_away()
@@ -123,6 +124,10 @@ class Host:
     def catch_up_with(self, catch_up: Callable[[Then], object]) -> None:
         """Give the function that calls back once `place` has been told all that the cluster had agreed on before."""
         self._control.used.catch_up = catch_up
+
+    def last_replicas(self) -> list[int]:
+        """Return the shards that this node has, and whose other replicas have mostly lost their files."""
+        return self._control.recovery.last_replicas()
 
     def upgrade_format(self) -> None:
         """Mark the files as being of the latest format. The cluster has decided to use it."""

@@ -103,6 +103,7 @@ class AskLogs(_Message, tag=11):
 
     question: Number
     shards: list[Number]
+    waiting: list[Number] = []  # the shards that wait for the sender's lost files; older nodes do not say
 
 
 class Logs(_Message, tag=12):

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 import msgspec
-from pynori_core.shards import INSPECT, IS_LOW, IS_STALLED, Engine, Group, Peer
+from pynori_core.shards import INSPECT, IS_LOW, IS_STALLED, IS_UNFIT, Engine, Group, Peer
 
 from pynori import limits
 from pynori.cluster.raft.types import Membership
@@ -79,10 +79,17 @@ class Node:
         self.has_new_leaders = False
         self.name_of: Callable[[int], str] = str  # what operators call a node
         self.low_disk = ""  # why this node takes no puts
+        self.has_lost_files = False  # whether that is the reason, and not a lack of space
+        self.waiting_at: dict[int, list[int]] = {}  # by peer, the shards that last waited for its lost files
         # By led shard, while a peer is short of space: an index that too few voters with space have, and since when.
         self.awaited: dict[int, tuple[int, float]] = {}
         self.failure: PynoriError | None = None  # of the disk
         self.is_leaving = False
+
+    def shards_waiting_for(self, peer: Peer) -> list[int]:
+        """Return the shards that wait for the lost files of a peer. Its flags show whether they still can."""
+        may_wait = peer.flags & IS_LOW and peer.flags & IS_UNFIT and not peer.is_down
+        return self.waiting_at.get(peer.id, []) if may_wait else []
 
     def new_number(self) -> int:
         """One that no other process draws, with room to count on from it."""

@@ -128,6 +128,13 @@ class RecoveryGuards:
         """Return whether some shard waits for the lost files of this node, or else for an operator."""
         return any(map(self.has_lost_majority, self.guards))
 
+    def last_replicas(self) -> list[int]:
+        """Return the shards that wait for the lost files of other nodes, and of which this node has a replica."""
+        node = self._node
+        waiting = {shard for peer in node.others() for shard in node.shards_waiting_for(peer)}
+        kept = (shard for shard in waiting & self._replicas.records.keys() if not self._has_lost(shard))
+        return sorted(shard for shard in kept if self._own_replica_sets(shard))
+
     def _may_wait_for_files(self, shard: int) -> bool:
         """Return whether this node has lost a replica, and does not know yet that the others can rebuild it."""
         return self._has_lost(shard) and self.guards[shard].is_silent
@@ -154,10 +161,11 @@ class RecoveryGuards:
         node = self._node
         self._advance(list(self.guards))
         silent = {shard for shard, guard in self.guards.items() if guard.is_silent}
+        waiting = sorted(filter(self.has_lost_majority, silent))
         for peer in node.others():
             shards = self._unheard.setdefault(peer.id, set(silent)) & silent
-            if shards and not peer.is_down:
-                node.tell(peer, 0, AskLogs(self._question, sorted(shards)))
+            if (shards or waiting) and not peer.is_down:
+                node.tell(peer, 0, AskLogs(self._question, sorted(shards), waiting))
         for shard in sorted(self.guards.keys() - silent):
             self._rejoin(node.groups[shard])
 
@@ -179,6 +187,7 @@ class RecoveryGuards:
 
     def tell_logs(self, peer: Peer, asked: AskLogs) -> None:
         """Report the term, the end of the log and the members of each shard that a guarded peer asks about."""
+        self._node.waiting_at[peer.id] = asked.waiting
         rows = []
         for shard in asked.shards:
             if shard not in self._replicas.records:

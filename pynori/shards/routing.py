@@ -37,7 +37,7 @@ _ERRORS = {
     for each in (
         DiskFull, HistoryGone, InternalError, NoLeader, OutcomeNotKnown, Overloaded, Unavailable, errors.Corrupt,
         errors.InvalidArgument, errors.OperationFailed, errors.StorageFailed, errors.UnknownOutcome,
-        errors.WritesStopped,
+        errors.WritesStopped, errors.ShardFilesLost,
     )
 }  # fmt: skip
 
@@ -181,7 +181,7 @@ class Routing:
         is_overdue = node.awaited_s(group.shard) > limits.SHARD_SYNC_HANG_MS / 1_000
         has_majority = node.has_healthy_majority(group.membership.voters) and not is_overdue
         if call.kind == GROW and not has_majority and (reason := self._low_disk(group)):
-            self.fail(call, DiskFull(reason))
+            self.fail(call, errors.ShardFilesLost(reason) if self._has_lost_files(group) else DiskFull(reason))
         elif node.failure is not None and not has_majority and not group.transferee:
             self.fail(call, node.failure)
         elif group.transferee or self._engine.is_stalled or (call.kind == GROW and node.low_disk):
@@ -189,6 +189,11 @@ class Routing:
         else:
             return True
         return False
+
+    def _has_lost_files(self, group: Group) -> bool:
+        """Return whether a voter refuses puts because it has lost its files, so that more space would not help."""
+        voters = (follower.peer for follower in group.followers if follower.is_voter)
+        return self._node.has_lost_files or any(map(self._node.shards_waiting_for, voters))
 
     def _low_disk(self, group: Group) -> str:
         """Name the voters that refuse puts; "" if there is none."""

@@ -120,6 +120,10 @@ def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
             "them run. Otherwise it starts empty."
         )
         yield Problem("shards-lost-files", text, advice, severity=Severity.CRITICAL)
+    if kept := hosting.host.last_replicas():
+        text = f"most other replicas of {_named(kept)} have lost their files, so the keys on this node are not served"
+        advice = "Keep this node running and keep its folder Shards. See /health on the other nodes for what to do."
+        yield Problem("shards-last-replica", text, advice, severity=Severity.CRITICAL)
     if doubted := sorted(set(shards.in_doubt).difference(shards.lost)):
         text = f"this node's files may be an old copy, so it does not vote in {_named(doubted)} until it has caught up"
         yield Problem("shards-old-copy", text, "Start the other nodes. If one is lost: pynori cluster resume-voting")

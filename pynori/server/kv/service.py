@@ -329,18 +329,20 @@ class KvService(Service):
                 f"the disk of node {self.table.label(hosting.node_id)} has less than {space.refuse_bytes:,} bytes free "
                 "(Storage.FreeSpaceRefusePercent, Storage.FreeSpaceRefuseInMb); reads and deletions continue"
             )
-        if hosting.host.waits_for_files():  # puts to other shards would be lost when the folder is put back
+        waits_for_files = hosting.host.waits_for_files()
+        if waits_for_files:  # puts to other shards would be lost when the folder is put back
             reason = _LOST_FOLDER.format(self.table.label(hosting.node_id))
         reason = self.files_lost or reason
         if reason != self._writes_refused:
             self._writes_refused = reason
-            hosting.host.refuse_writes(reason)
+            hosting.host.refuse_writes(reason, has_lost_files=waits_for_files or bool(self.files_lost))
 
     # ------------------------------------------------------------ for operators
 
     def is_ready(self) -> bool:
         """A node that waits for an upgrade of the others serves documents, and must stay in its load balancer."""
-        if self._hosting is not None and self._hosting.host.should_be_avoided:
+        host = None if self._hosting is None else self._hosting.host
+        if host is not None and (host.should_be_avoided or host.waits_for_files() or host.last_replicas()):
             return False
         return (self._serves.is_set() and self._reaches_quorum()) or self._obstacle() == _AWAITS_UPGRADE
 

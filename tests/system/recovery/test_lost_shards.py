@@ -12,7 +12,8 @@ import pynori.kv
 from pynori.cli.main import cli
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
 from pynori.cluster.model.shard_terms import SHORT_GAP, term_after
-from pynori.errors import DiskFull, HistoryGone, NoLeader, RequestTimeout
+from pynori.errors import HistoryGone, NoLeader, RequestTimeout, Unavailable
+from pynori.server import health
 from tests.system.kv_service.in_process import KEYS, outcome_of, run, settled
 from tests.system.recovery.test_together import command
 from tests.system.scenarios.scenario import Refused
@@ -71,7 +72,7 @@ def check_that_nothing_is_served(node):
     with pynori.kv.connect(f"127.0.0.1:{node.rpc_port}", timeout=60) as kv:
         unused = kv.namespace("unused")
         for write in (lambda: unused.put("key", "1"), unused.lock("lock").acquire, lambda: unused.lease(10)):
-            with pytest.raises(DiskFull, match="lost its folder Shards"):
+            with pytest.raises(Unavailable, match="lost its folder Shards"):
                 write()
     with pynori.kv.connect(f"127.0.0.1:{node.rpc_port}", timeout=1) as kv, pytest.raises((NoLeader, RequestTimeout)):
         kv.namespace("app").get("balance", stale=True)
@@ -96,6 +97,7 @@ def test_a_single_server_without_files_waits_for_an_operator(tmp_path, was_reviv
             await until(lambda: "shards-lost-files" in node.problems())
             await cluster.stop(node)
         await cluster.start(node)
+        assert health.ready(node.server)[0] == health.quick(node.server)[0] == 503
         await asyncio.to_thread(check_that_nothing_is_served, node)
         assert await node.ask("POST", "/admin/cluster/resume-voting") == {"WasAbstaining": True}
         await asyncio.to_thread(check_that_nothing_repeats, node, *remembered)
@@ -123,6 +125,26 @@ def test_an_accepted_loss_ends_watches_and_repeats_no_token(tmp_path):
             await asyncio.to_thread(check_that_nothing_repeats, a, *remembered)
             with pytest.raises(HistoryGone):
                 await asyncio.to_thread(next, changes)
+
+    run(tmp_path, steps)
+
+
+def test_the_node_with_the_last_replicas_is_not_healthy_until_they_are_served(tmp_path):
+    async def steps(cluster):
+        a, b, c = nodes = await with_keys(cluster)
+        for node in (b, c):
+            await cluster.stop(node)
+        for node in (b, c):
+            move_shards_away(node)
+        await cluster.start(b, c)
+        await until(lambda: "shards-last-replica" in a.problems())
+        await until(lambda: all("shards-lost-files" in node.problems() for node in (b, c)))
+        assert health.full(a.server)["status"] == "unhealthy"
+        assert {probe(node.server)[0] for node in nodes for probe in (health.ready, health.quick)} == {503}
+        for node in (b, c):
+            await node.ask("POST", "/admin/cluster/resume-voting")
+        await until(lambda: all(health.ready(node.server)[0] == 200 for node in nodes))
+        assert "shards-last-replica" not in a.problems() and await b.get(KEYS) == KEYS
 
     run(tmp_path, steps)
 
@@ -244,7 +266,7 @@ def test_unused_shards_take_no_puts_that_the_returning_folders_would_discard(tmp
             await cluster.stop(node)
         folders = {node: move_shards_away(node) for node in nodes[:lost_count]}
         await cluster.start(*nodes)
-        with pytest.raises(DiskFull):
+        with pytest.raises(Unavailable):
             await asyncio.to_thread(put, nodes[2])
         await until(lambda: all("shards-lost-files" in node.problems() for node in folders))
         with pytest.raises(Refused, match="have lost their files"):
