@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
@@ -21,6 +20,7 @@ from importlib import import_module
 from typing import Any
 
 import pynori
+from pynori.runtime.clock import SystemClock
 
 _TRACED = {
     "database.Database": "get get_json query put update delete transaction put_index delete_index backup "
@@ -102,7 +102,7 @@ class _Call:
         self._attributes = {"db.system.name": "pynori", "db.operation.name": operation, **attributes}
         self._outer_call = _running_call.get()
         self._context = import_module("opentelemetry.context").get_current()
-        self._start_ns = time.time_ns()  # the clock of OpenTelemetry
+        self._start_ns = round(SystemClock().now().timestamp() * 1e6) * 1_000
         self._tracer = _tracer
         self._lock = threading.Lock()  # a call may send its requests from several threads
         self.span: Any = None  # until it begins
