@@ -94,6 +94,7 @@ def test_an_export_that_a_proxy_has_cut_in_good_order_is_not_saved(page: Page, s
         route.fulfill(body=first_line, headers={**response.headers, "content-length": str(len(first_line))})
 
     open_notes(page, scenario, db, 2)
+    run_query(page, "from Notes")
     with page.expect_download() as download:
         press(page, "Export JSON")
     assert download.value.path().read_text().endswith("}\n")
