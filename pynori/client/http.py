@@ -13,7 +13,7 @@ import msgspec
 from pynori import limits
 from pynori.documents.wire import LITERAL_IDS_FIELD
 from pynori.runtime.net.address import Address, with_scheme
-from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_ALWAYS, MARK_STREAMED, Connection
+from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_ALWAYS, Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
 
 JSON = "application/json; charset=utf-8"
@@ -60,7 +60,7 @@ class HttpClient:
         self, method: str, path: str, body: bytes | Iterator[bytes] | None = None, content_type: str = JSON
     ) -> bytes:
         """The body of the answer. Raises: RequestFailed for a status of 400 and more, ServerNotReachable."""
-        return self._content(self._send(method, path, body, content_type, MARK_STREAMED), path)
+        return self._content(self._send(method, path, body, content_type), path)
 
     def get_json(self, path: str) -> Any:
         return self.call("GET", path)
@@ -75,7 +75,7 @@ class HttpClient:
 
     def stream(self, method: str, path: str, body: bytes | None = None) -> Iterator[bytes]:
         """The body of the answer in pieces. Raises: as `request`, also between two pieces."""
-        connection = self._send(method, path, body, JSON, MARK_ALWAYS)
+        connection = self._send(method, path, body)
         try:
             yield from connection.pieces()
         except OSError as error:
@@ -90,7 +90,7 @@ class HttpClient:
         return self._connection is not None and bool(self._connection.end_mark)
 
     def _send(
-        self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str, marking: str
+        self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str = JSON
     ) -> Connection:
         """The connection, with the body of a good answer still to be read."""
         connection = earlier = self._connection
@@ -99,11 +99,10 @@ class HttpClient:
             connection = self._connection = Connection(self._dial(), self._address, self.tls)
         fields = {} if body is None else {"Content-Type": content_type, LITERAL_IDS_FIELD: "true"}
         try:
-            status, _ = connection.ask(method, path, body, {**fields, END_MARK_FIELD: marking})
+            status, _ = connection.ask(method, path, body, {**fields, END_MARK_FIELD: MARK_ALWAYS})
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError) as error:
             if connection is earlier and method in ("GET", "PUT") and not isinstance(body, Iterator):
-                # The server had closed the idle connection.
-                return self._send(method, path, body, content_type, marking)
+                return self._send(method, path, body, content_type)  # the server had closed the idle connection
             raise self._lost(error) from error
         except OSError as error:
             raise self._lost(error) from error

@@ -24,11 +24,12 @@ import httptools
 from pynori_core.http import Shared, Wire
 
 from pynori.errors import BadRequest, OperationCanceled, OutcomeNotKnown, Overloaded, PynoriError
+from pynori.http.authentication.proxies import FORWARDED_FOR
 from pynori.http.connection.admission import Admission
 from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.body import GZIP, ZSTD, BodyBroken, BodyStream, BufferedBody
 from pynori.http.core.compression import answer_coding, coding_fields, compress, compress_chunks
-from pynori.http.core.end_mark import choose_mark, mark_fields, mark_whole, with_evident_end
+from pynori.http.core.end_mark import choose_mark, mark_fields, mark_whole, warn_once_of_old_proxy, with_evident_end
 from pynori.http.core.head import (
     BODY_FIELDS,
     body_coding,
@@ -446,6 +447,8 @@ class Connection(Wire, asyncio.Protocol):
             fields += coding_fields(coding)
         if mark := choose_mark(request, response):
             fields += mark_fields(mark)
+        elif ends_by_closing and FORWARDED_FOR in request.fields:
+            warn_once_of_old_proxy()
         if chunked:
             fields += b"Transfer-Encoding: chunked\r\n"
         if close:

@@ -7,7 +7,9 @@ random, so that no stored value can imitate it. `runtime/net/http_connection.py`
 
 from __future__ import annotations
 
+import logging
 from collections.abc import AsyncIterator
+from functools import cache
 
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, field
@@ -18,6 +20,8 @@ _FIELD_NAME = END_MARK_FIELD.lower().encode("ascii")
 _WISHES = (MARK_STREAMED.encode("ascii"), MARK_ALWAYS.encode("ascii"))
 _RANDOM_SIZE_BYTES = 16
 _HELD_SIZE_BYTES = 3  # a line end, which may be CR LF, and the character before it
+
+log = logging.getLogger("pynori.http")
 
 
 def mark_whole(response: Response) -> Response:
@@ -57,6 +61,15 @@ async def with_evident_end(chunks: AsyncIterator[bytes], mark: bytes) -> AsyncIt
         held = chunk[-_HELD_SIZE_BYTES:]
     if held or mark:
         yield held + mark
+
+
+@cache
+def warn_once_of_old_proxy() -> None:
+    """Tell the operator that a proxy has asked for a stream by HTTP/1.0, for a client that has asked for no mark."""
+    log.warning(
+        "a proxy speaks HTTP/1.0 to this server, so its clients may take a streamed response that was cut for a "
+        "complete one. Make it use HTTP/1.1, in nginx with proxy_http_version 1.1."
+    )
 
 
 def _new_mark() -> bytes:

@@ -69,6 +69,7 @@ class Proxied:
         self._ports = {name: free_port() for name in ("nginx", "haproxy", "http2", "inner", "health", "statistics")}
         self.urls = {name: f"https://localhost:{self._ports[name]}" for name in ("nginx", "haproxy", "http2")}
         self.statistics_url = f"http://127.0.0.1:{self._ports['statistics']}/;csv"
+        self.log_path = folder / "server.log"
         self.node = stack.enter_context(
             LaunchedServer(
                 *certificates.arguments,
@@ -77,6 +78,7 @@ class Proxied:
                 f"--proxy-url=127.0.0.1:{self._ports['inner']}",
                 f"--Health.Url=127.0.0.1:{self._ports['health']}",
                 f"--Security.AuditLog.FolderPath={folder / 'audit'}",
+                stderr=stack.enter_context(self.log_path.open("w")),
             )
         )
         self.as_root("database", "create", "Shop")
@@ -200,6 +202,12 @@ def test_curl_fails_for_a_cut_behind_the_example_of_haproxy(proxied: Proxied) ->
     proxied.as_root("token", "revoke", token)
     download.stdout.read()
     assert download.wait() != 0
+
+
+def test_the_operator_is_told_once_of_a_proxy_that_speaks_http_1_0(proxied: Proxied) -> None:
+    for _ in range(2):
+        assert proxied.curl("nginx", f"{EXPORT}?collection=None", proxied.token).wait() == 0
+    wait_until(lambda: proxied.log_path.read_text().count("proxy_http_version 1.1") == 1)
 
 
 def test_a_second_line_of_forwarded_for_does_not_hide_the_client(proxied: Proxied) -> None:
