@@ -12,6 +12,7 @@ from pynori.cli.nodes import NODE_AS_TAG, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import with_query
+from pynori.runtime.shard_names import describe_group
 
 
 @click.command
@@ -50,7 +51,7 @@ def command(url: str, shows_all: bool, node: str | None, ids: tuple[str, ...], a
 
 def where(alert: dict[str, Any]) -> str:
     nodes = f"node{'s' if len(alert['Nodes']) > 1 else ''} {names_of(alert['Nodes'])}"
-    return f"{nodes}, database {alert['Database']}" if alert["Database"] else nodes
+    return f"{nodes}, {describe_group(alert['Database'], 'database')}" if alert["Database"] else nodes
 
 
 def _lines(alert: dict[str, Any]) -> list[str]:

@@ -22,6 +22,7 @@ from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
 from pynori.client.tls import variable_of
 from pynori.errors import AlreadyExists, PynoriError
+from pynori.runtime.commands import format_command
 from pynori.runtime.extras import require_extra
 from pynori.runtime.net.address import SERVER
 from pynori.security.files import write_private
@@ -55,7 +56,7 @@ def create(folder: Path, hosts: tuple[str, ...]) -> None:
 
         files = StarterSet(folder.absolute())
         files.create(split_values(hosts))
-    say(f"Start a node:\n  pynori serve --settings {shlex.quote(str(files.settings))}\nConnect as its administrator:")
+    say(f"Start a node:\n  {format_command('serve', settings=files.settings)}\nConnect as its administrator:")
     variables = {
         "PYNORI_URL": SERVER.secure(), variable_of("certificate"): files.admin,
         variable_of("authority"): files.authority,

@@ -15,6 +15,7 @@ import msgspec
 from pynori.cli.columns import size
 from pynori.cli.nodes import names_of
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.shard_names import describe_group
 
 Json = dict[str, Any]
 Result = tuple[str, str]
@@ -218,7 +219,9 @@ def _three_nodes(evidence: Evidence) -> Result:
 
 
 def _replication_factor(evidence: Evidence) -> Result:
-    factors = {f"database {database['Name']}": len(database["Nodes"]) for database in evidence.facts["Databases"]}
+    factors = {
+        describe_group(database["Name"], "database"): len(database["Nodes"]) for database in evidence.facts["Databases"]
+    }
     if (shards := evidence.facts["Shards"]) is not None:
         factors["the key-value service"] = min(shards["ReplicationFactor"], shards["NodeCount"])
     if not factors:
@@ -236,12 +239,18 @@ def _zones(evidence: Evidence) -> Result:
     zone, count = Counter(zones.get(tag) for tag in voters).most_common(1)[0]
     if 2 * count >= len(voters):
         return MISSING, f"{text}; without zone {zone} there is no majority"
-    confined = [each["Name"] for each in evidence.facts["Databases"] if len(set(map(zones.get, each["Nodes"]))) < 2]
+    confined = [
+        describe_group(each["Name"])
+        for each in evidence.facts["Databases"]
+        if len(set(map(zones.get, each["Nodes"]))) < 2
+    ]
     return (MISSING, f"{text}; in a single zone: {_some(confined)}") if confined else (DONE, text)
 
 
 def _backups(evidence: Evidence) -> Result:
-    states = {f"database {database['Name']}": database["Backup"] for database in evidence.facts["Databases"]}
+    states = {
+        describe_group(database["Name"], "database"): database["Backup"] for database in evidence.facts["Databases"]
+    }
     if (shards := evidence.facts["Shards"]) is not None:
         is_failing = any(node.get("SnapshotsFail") for node in evidence.nodes)  # an older node does not tell
         states["the key-value service"] = "failing" if is_failing else shards["Backup"]

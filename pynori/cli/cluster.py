@@ -13,6 +13,8 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import RequestFailed, with_query
+from pynori.runtime.commands import format_command
+from pynori.runtime.shard_names import describe_group
 
 
 @click.group
@@ -82,7 +84,8 @@ def remove(url: str, tag: str, force: bool, yes: bool, dry_run: bool) -> None:
         preview_path = with_query("/admin/cluster/node/remove/preview", nodeTag=tag, force=str(force).lower())
         if dry_run:
             preview = client.get_json(preview_path)
-            groups = f", and from the groups of {', '.join(preview['Databases'])}" if preview["Databases"] else ""
+            names = ", ".join(map(describe_group, preview["Databases"]))
+            groups = f", and from the groups of {names}" if names else ""
             show_dry_run(f"remove node {tag} from the cluster{groups}", preview["Losses"])
             return
         losses: list[str] = []
@@ -92,7 +95,7 @@ def remove(url: str, tag: str, force: bool, yes: bool, dry_run: bool) -> None:
             confirm("\n".join(f"This gives up {loss}." for loss in losses), name_of(tag))
         path = with_query("/admin/cluster/node", nodeTag=tag, **({"force": "true", "losses": "true"} if force else {}))
         while "ShardsLeft" in (result := client.call("DELETE", path) or {}):
-            advice = f"To cancel the removal: pynori cluster keep {name_of(tag)}"
+            advice = f"To cancel the removal: {format_command('cluster keep', name_of(tag))}"
             say(f"{result['ShardsLeft']} shards have yet to move. {advice}")
             path = with_query("/admin/cluster/node", nodeTag=tag, wait="true")
     say_losses(result.get("Losses", losses))
@@ -154,7 +157,7 @@ def decisions(url: str) -> None:
     with server_at(url) as client:
         response = client.get_json("/admin/cluster/observer/decisions")
     for decision in response["ObserverLog"]:
-        show(f"{decision['Date'][:19]} {decision['Database']:20} {decision['Message']}")
+        show(f"{decision['Date'][:19]} {describe_group(decision['Database']):20} {decision['Message']}")
     if response["Suspended"]:
         say("the supervisor is suspended; try: pynori cluster resume")
 

@@ -30,6 +30,7 @@ from pynori.cli.terminal import end, show
 from pynori.config import Loaded, Settings, load
 from pynori.errors import BadSetting, CannotStart, PynoriError
 from pynori.runtime import log, resources, thread_report
+from pynori.runtime.commands import format_command
 from pynori.runtime.net.address import Address, is_loopback, is_wildcard
 from pynori.runtime.net.sockets import require_free
 from pynori.runtime.scheduling import threads
@@ -292,5 +293,6 @@ def _named(setting: str, address: Address, flag: str = "--url") -> Iterator[None
     except OSError as error:
         way_out = ""
         if error.errno == errno.EADDRINUSE:
-            way_out = f"; try: pynori serve {flag} {replace(address, port=address.port + 1)}"
+            next_port = {flag.removeprefix("--"): replace(address, port=address.port + 1)}
+            way_out = f"; try: {format_command('serve', **next_port)}"
         raise CannotStart(f"{setting}: {error.strerror}{way_out}") from error

@@ -12,6 +12,7 @@ another node, and `apply` may see a message twice.
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Mapping
 from dataclasses import replace
 
@@ -78,7 +79,9 @@ class NodeNames:
         tags = mention["tags"] or mention["witnesses"]
         if tags is None:
             return mention[0]
-        return (mention["before"] or "") + re.sub(_TAG, lambda tag: self.name_of(tag[0]), tags)
+        before = mention["before"] or ""
+        spell = shlex.quote if before.startswith(("cluster", "database")) else str  # those are commands
+        return before + re.sub(_TAG, lambda tag: spell(self.name_of(tag[0])), tags)
 
 
 NO_NAMES = NodeNames({})

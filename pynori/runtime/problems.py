@@ -10,6 +10,8 @@ from dataclasses import KW_ONLY, dataclass, replace
 from datetime import datetime
 from enum import StrEnum
 
+from pynori.runtime.shard_names import describe_group
+
 ALL_DATABASES = "*"  # as `Problem.database`: every tenant sees the problem
 
 
@@ -39,5 +41,6 @@ class Problem:
         return replace(self, database=database)
 
     def __str__(self) -> str:
-        where = "" if self.database in (None, ALL_DATABASES) else f"database {self.database}: "
+        is_general = self.database is None or self.database == ALL_DATABASES
+        where = "" if is_general else f"{describe_group(str(self.database), 'database')}: "
         return f"{where}{self.text.removesuffix('.')}. {self.advice}" if self.advice else where + self.text

@@ -14,6 +14,7 @@ from typing import Any
 import msgspec
 
 from pynori.errors import Corrupt, StorageFailed, WrongKey
+from pynori.runtime.commands import format_command
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 
@@ -145,9 +146,10 @@ def _read(path: Path, master: Key) -> _Saved:
 
 
 def _unreadable(path: Path, failures: list[WrongKey | Corrupt]) -> WrongKey | Corrupt:
+    rescue = format_command("copy", path.parent / "Databases" / "NAME", "TARGET")
     way_out = (
         f"restore {KEYS} from a copy of the data directory. Without such a copy, rescue each database with "
-        f"`pynori copy {path.parent}/Databases/NAME TARGET`, adding --key-file if it is encrypted."
+        f"`{rescue}`, adding --key-file if it is encrypted."
     )
     if any(isinstance(each, WrongKey) for each in failures):
         return WrongKey(f"{path} is encrypted with another master key, or damaged. If the key is right, {way_out}")

@@ -18,6 +18,7 @@ from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.shardable import index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
 from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
+from pynori.runtime.commands import format_command
 
 
 def create(view: View, fields: Fields, index: int) -> None:
@@ -49,7 +50,7 @@ def add_shard(view: View, fields: Fields, index: int) -> int:
     """Add a shard that has no buckets, or lost ones, and return its number. fields: database, group."""
     shard_map = _map(view, fields["database"])
     if shard_map.resharding is not None:
-        raise _busy(shard_map)
+        raise busy_error(shard_map)
     if sharding.difference(sharding.union([fields["group"]["Buckets"]]), shard_map.lost):
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed")
     _check_room(view, 1, len(shard_map.shards) + 1)
@@ -72,7 +73,7 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
         _convert(view, view.record(fields["database"]), index)
     shard_map = _map(view, fields["database"])
     if shard_map.resharding is not None:
-        raise _busy(shard_map)
+        raise busy_error(shard_map)
     sources = [shard for shard in shard_map.shards if shard.group_id in fields["sources"]]
     if not sources or len(sources) != len(fields["sources"]):
         raise RaftConcurrency(f"the shards of database '{shard_map.name}' have changed")
@@ -274,10 +275,11 @@ def _resharding_map(view: View, fields: Fields) -> ShardMap:
     return ShardMap(records)
 
 
-def _busy(shard_map: ShardMap) -> OperationFailed:
+def busy_error(shard_map: ShardMap) -> OperationFailed:
+    """Return the refusal of a change that has to wait for the running resharding."""
     return OperationFailed(
         f"database '{shard_map.name}' is being resharded. "
-        f"Wait for that, or run: pynori database shard cancel {shard_map.name}"
+        f"Wait for that, or run: {format_command('database shard cancel', shard_map.name)}"
     )
 
 

@@ -21,11 +21,12 @@ from pynori.errors import InvalidArgument, ShardUnavailable
 from pynori.runtime.buckets import BUCKET_COUNT as BUCKET_COUNT
 from pynori.runtime.buckets import Buckets as Buckets
 from pynori.runtime.buckets import bitmap as bitmap
+from pynori.runtime.commands import format_command
+from pynori.runtime.shard_names import SEPARATOR as SEPARATOR
 
 SHARD: Final = "Shard"
 SHARDED_DATABASE: Final = "ShardedDatabase"
 KEPT_SHARDS: Final = "kept_shards/"  # before the name of a database, in the table `cluster`
-SEPARATOR: Final = "$"
 REPLACED: Final = "the database has been replaced by new shards"  # why a retired group ends its connections
 ORIGINAL: Final = -1  # the number of the group of a database that is being converted; it keeps the plain name
 
@@ -233,10 +234,15 @@ class ShardMap:
         members = {tag for shard in self.shards for tag in shard.members}
         return sorted(members, key=lambda tag: (tag not in preferred, len(tag), tag))
 
+    @property
+    def replacement_command(self) -> str:
+        """The command that gives the buckets of lost shards to a new, empty one."""
+        return format_command("database shard add", self.name, replace_lost=True)
+
     def _loss(self) -> ShardUnavailable:
         return ShardUnavailable(
             f"the shard of database '{self.name}' with the buckets {describe(self.lost)} was lost with its last node. "
-            f"Restore a backup, or give its documents up with: pynori database shard add {self.name} --replace-lost"
+            f"Restore a backup, or give its documents up with: {self.replacement_command}"
         )
 
 

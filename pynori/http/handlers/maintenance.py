@@ -18,6 +18,7 @@ from pynori.http.handlers.databases import named_record, record_of, refuse_shard
 from pynori.http.handlers.tasks import mentors_of
 from pynori.replication.relay import relay
 from pynori.runtime.journal_folders import journal_folder, move_journals
+from pynori.runtime.shard_names import describe_group
 from pynori.server.databases import relocation
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.ongoing import TASK_TYPES, check_versions, find_task, own_task
@@ -103,7 +104,7 @@ async def on_node(request: Request) -> Response:
     if action not in requests:
         raise InvalidArgument(f"'action' must be one of {', '.join(requests)}, got '{action[:40]}'")
     if tag not in state.records.instances(name):
-        raise InvalidArgument(f"node '{tag[:40]}' has no instance of {name}")
+        raise InvalidArgument(f"node '{tag[:40]}' has no instance of {describe_group(name)}")
     method, path, query = requests[action]
     request.note(database=name, node=tag, passed_on=action, **query)
     body = await relay(state.node_urls(state.url)[tag], state.tls, path, query, method, PASSED_ON_WAIT_MS)

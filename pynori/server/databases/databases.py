@@ -38,6 +38,7 @@ from pynori.runtime.net.channel import Channel
 from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.shard_names import describe_group
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.operations import Operation
 from pynori.server.databases.compaction import check_compactable, compact
@@ -270,11 +271,12 @@ class Databases(OpenDatabases):
             if not set(records.instances(name)) <= set(nodes):
                 return False
             if keeps_database or sharding.is_shard(records.shared(name)):
-                raise OperationFailed(f"node {', '.join(records.instances(name))} has the only copy of {name}")
+                nodes = ", ".join(records.instances(name))
+                raise OperationFailed(f"node {nodes} has the only copy of {describe_group(name)}")
             with contextlib.suppress(RaftConcurrency):
                 await self._delete(name, hard, records.shared(name)["Topology"]["Stamp"]["Index"])
                 return True
-        raise OperationFailed(f"the topology of {name} keeps changing. Try again.")
+        raise OperationFailed(f"the topology of {describe_group(name)} keeps changing. Try again.")
 
     async def preview_removal(self, name: str, nodes: list[str], terms: Terms) -> list[str]:
         """Return what `remove_instances` would give up now. Raises OperationFailed if it would refuse."""

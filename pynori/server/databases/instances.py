@@ -23,6 +23,7 @@ from pynori.documents.database import Database
 from pynori.errors import RequestTimeout, Unavailable
 from pynori.parts.assembly import has_periodic_work
 from pynori.runtime import log
+from pynori.runtime.commands import format_group_command
 from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.databases.ongoing import TASK_TYPES
@@ -211,7 +212,7 @@ class Instances:
             Problem(
                 "unsent-writes",
                 f"its deleted instance on node {tag} has writes that the members lack",
-                f"To get them back, run: pynori database add-node {name} {tag}. Otherwise delete its folder.",
+                f"To get them back, run `{format_group_command('add-node', name, tag)}`. Otherwise delete its folder.",
                 database=name,
             )
             for name in sorted(self._kept)

@@ -27,6 +27,8 @@ from pynori.errors import (
 )
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.commands import format_command
+from pynori.runtime.shard_names import describe_group
 from pynori.server.databases.copy_reports import CopyReports
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.open_databases import OpenDatabases
@@ -56,7 +58,8 @@ class Removal:
             return ""
         step = next_step(survey, tag, terms, None, is_late=False)
         if groups.complete_copies(survey.topology) == [tag]:
-            raise LastCopy(f"node {tag} has the only complete copy of {survey.name}. Wait until another is complete.")
+            group = describe_group(survey.name)
+            raise LastCopy(f"node {tag} has the only complete copy of {group}. Wait until another is complete.")
         return step.loss if isinstance(step, Delete) else ""
 
     async def remove(self, name: str, tag: str, terms: Terms, silent: frozenset[str] = frozenset()) -> str:
@@ -87,7 +90,8 @@ class Removal:
                             before = before or dict(survey.topology)
                             deadline, pause_ms = max(deadline, loop.time() + FORCED_HAND_OVER_MS / 1_000), LOOK_MS_MIN
                         case Retire():
-                            raise OperationFailed(f"the cluster has called node {tag} back into the group of {name}")
+                            group = describe_group(name)
+                            raise OperationFailed(f"the cluster has called node {tag} back into the group of {group}")
                         case Wait(refusal) if is_late:
                             raise OperationFailed(refusal)
                 await self._pause(pause_ms)
@@ -119,7 +123,7 @@ class Removal:
         at = wire_time(self._clock.now())
         await self._state.records.remove_instance(survey.name, survey.topology, tag, terms, step, reason, at)
         report = log.warn if step.loss else log.info
-        report("databases", f"{survey.name} was removed from node {tag}: {reason}", db=survey.name)
+        report("databases", f"{describe_group(survey.name)} was removed from node {tag}: {reason}", db=survey.name)
         await self._follow_here(survey.name, tag, terms)
 
     async def _follow_here(self, name: str, tag: str, terms: Terms) -> None:
@@ -149,7 +153,8 @@ class Removal:
             standstill = survey.standstill(tag, others)
             if standstill or loop.time() > deadline:
                 cause = standstill or "its replication makes no progress"
-                raise OperationFailed(f"node {tag} has writes to {survey.name} that no other member has, and {cause}")
+                group = describe_group(survey.name)
+                raise OperationFailed(f"node {tag} has writes to {group} that no other member has, and {cause}")
             await self._pause(LOOK_MS_MIN * 5)
             survey = await self.reports.survey(name)
 
@@ -173,11 +178,13 @@ class Removal:
                 losses[name] = await self.preview(name, tag, terms, silent)
             except OperationFailed as error:
                 if isinstance(error, LastCopy) and name in replaced:
-                    losses[name] = f"any writes to the replaced shard {name} that node {tag} has not handed over"
+                    losses[name] = (
+                        f"any writes to the replaced {describe_group(name)} that node {tag} has not handed over"
+                    )
                 elif isinstance(error, LastCopy):
-                    losses[name] = f"the only complete copy of {name}"
+                    losses[name] = f"the only complete copy of {describe_group(name)}"
                 elif terms.force:
-                    losses[name] = f"the only copy of {name} that is available"
+                    losses[name] = f"the only copy of {describe_group(name)} that is available"
                 else:
                     raise
                 irreplaceable.append(name)
@@ -192,10 +199,10 @@ class Removal:
                 "To give up any writes that it took after the switch or had not sent by then, add --force."
             )
         if irreplaceable and not terms.force:
-            advice = "" if tag in silent else f"Move it first with: pynori cluster spread --without {tag}. "
+            advice = "" if tag in silent else f"Move it first with `{format_command('cluster spread', without=tag)}`. "
+            groups = ", ".join(map(describe_group, sorted(set(irreplaceable) - replaced)))
             raise LastCopy(
-                f"node {tag} has the only complete copy of {', '.join(sorted(set(irreplaceable) - replaced))}. "
-                f"{advice}To accept the loss, add --force."
+                f"node {tag} has the only complete copy of {groups}. {advice}To accept the loss, add --force."
             )
         if not is_dry_run:
             await for_databases((name for name in names if name not in irreplaceable), remove)

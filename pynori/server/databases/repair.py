@@ -6,6 +6,8 @@ from pynori.cluster.model import database_topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.state import ClusterState
 from pynori.errors import DatabaseNotRelevant, OperationFailed, PynoriError
+from pynori.runtime.commands import format_group_command
+from pynori.runtime.shard_names import describe_group
 from pynori.server.databases.databases import Databases
 
 
@@ -20,7 +22,8 @@ async def repair(state: ClusterState, databases: Databases, name: str, force: bo
     sound = [other for other in survey.topology["Members"] if other != tag and survey.is_sound(other)]
     if not sound:
         raise OperationFailed(
-            f"no other member has a sound copy of {name} open. Start one, restore a backup, or run pynori salvage."
+            f"no other member has a sound copy of {describe_group(name)} open. "
+            "Start one, restore a backup, or run pynori salvage."
         )
     # A lock against deletion is about the data, which stays.
     loss = await databases.removal.remove(name, tag, Terms(keeps_factor=True, force=force))
@@ -28,7 +31,7 @@ async def repair(state: ClusterState, databases: Databases, name: str, force: bo
         await databases.add_instance(name, tag, None, mentors=sound)
     except PynoriError as error:
         if not (records.has(name) and records.is_here(name)):  # the supervisor or another repair may have been first
-            advice = f"Run: pynori database add-node {name} {tag}"
+            advice = f"Run: {format_group_command('add-node', name, tag)}"
             raise OperationFailed(
                 f"the files are gone, but the copy has not begun: {error.message}. {advice}"
             ) from None

@@ -9,6 +9,7 @@ from pynori.errors import PynoriError
 from pynori.parts.part import Part, Record
 from pynori.replication.replication import Replication
 from pynori.runtime.clock import Clock
+from pynori.runtime.commands import format_group_command
 from pynori.runtime.problems import Problem, Severity
 
 HAND_OVER_EXPECTED_MS = 60_000  # by then, the command that began a removal has finished it or called it off
@@ -45,7 +46,7 @@ class ReplicationHealth(Part):
         text = f"it has {self._copies} of the {self._factor} copies that its replication factor asks for"
         advice = (
             "Add nodes if needed, and run `pynori cluster spread`. "
-            f"To accept fewer, run: pynori database set-replication-factor {self._database.name} {self._copies}"
+            f"To accept fewer, run: {format_group_command('set-replication-factor', self._database.name, self._copies)}"
         )
         return [Problem("copies", text, advice)]
 
@@ -61,8 +62,8 @@ class ReplicationHealth(Part):
             Problem(
                 f"hand-over/{tag}",
                 f"its instance on node {tag} refuses requests, but its removal has not finished",
-                f"Run `pynori database remove-node {name} {tag}`, which says what it waits for. "
-                f"To keep the instance, run: pynori database promote {name} {tag}",
+                f"Run `{format_group_command('remove-node', name, tag)}`, which says what it waits for. "
+                f"To keep the instance, run: {format_group_command('promote', name, tag)}",
             )
             for tag, since_ms in self._leaving_since_ms.items()
             if now_ms - since_ms >= HAND_OVER_EXPECTED_MS
@@ -72,7 +73,8 @@ class ReplicationHealth(Part):
         found = []
         if self._paused:
             nodes = "" if groups.ALL_NODES in self._paused else f" to and from node {', '.join(self._paused)}"
-            advice = f"Writes are not copied meanwhile. Run: pynori database resume-replication {self._database.name}"
+            resume = format_group_command("resume-replication", self._database.name)
+            advice = f"Writes are not copied meanwhile. Run: {resume}"
             found.append(Problem("replication-paused", f"its replication{nodes} is paused", advice))
         for link in self._replication.outgoing:
             if failure := link.lasting_failure:

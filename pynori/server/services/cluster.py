@@ -15,6 +15,7 @@ from pynori.cluster.state import ClusterState
 from pynori.errors import Forbidden, PynoriError, lacks_space
 from pynori.runtime import log
 from pynori.runtime.clock_watch import NOT_COMPARED, distance
+from pynori.runtime.commands import format_command
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
 from pynori.server.base.service import Service
@@ -95,7 +96,7 @@ class ClusterService(Service):
             advice = "Export the documents that you need from its files before you empty it."
             found.append(Problem("removed", text, advice))
         if self.is_drained:
-            advice = f"When its maintenance is over, run: pynori cluster undrain {self._state.node_tag}"
+            advice = f"When its maintenance is over, run: {format_command('cluster undrain', self._state.node_tag)}"
             found.append(Problem("drained", "this node is drained", advice, severity=Severity.HINT))
         failed = [tag for tag, sight in self._state.gossip.sights().items() if sight.state is Liveness.FAILED]
         advice = "Start it, or repair the network. If it is lost for good, run `pynori cluster replace`."

@@ -125,7 +125,7 @@ class ShardingService(Service):
     def _outages(self, shard_map: ShardMap) -> Iterator[Problem]:
         if shard_map.lost:
             text = f"the shard with the buckets {sharding.describe(shard_map.lost)} was lost with its last node"
-            advice = f"Restore a backup, or run: pynori database shard add {shard_map.name} --replace-lost"
+            advice = f"Restore a backup, or run: {shard_map.replacement_command}"
             yield Problem("shard-lost", text, advice, database=shard_map.name)
         for shard in shard_map.shards:
             if not any(map(self.network.is_reachable, shard.members)):

@@ -22,6 +22,7 @@ from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError
 from pynori.etl.folders import Folders
 from pynori.runtime import log
+from pynori.runtime.commands import format_command
 from pynori.runtime.problems import Problem
 from pynori.server.base.service import Service
 
@@ -120,7 +121,8 @@ class CdcSlots(Service):
             text = f"the slot '{entry['Slot']}' of a removed CDC sink cannot be dropped, and holds WAL: {error}"
             if isinstance(error, _UndoFailed):
                 text = f"the changes that a removed CDC sink has made in its source cannot be undone: {error}"
-            advice = f"The server keeps trying. If the source is gone for good: pynori etl forget-slot {entry['Slot']}"
+            forget = format_command("etl forget-slot", entry["Slot"])
+            advice = f"The server keeps trying. If the source is gone for good: {forget}"
             if key not in self._problems:
                 log.warn("cdc", text, db=entry["Database"])
             self._problems[key] = Problem(f"cdc-slot/{entry['Slot']}", text, advice)

@@ -22,7 +22,7 @@ This page is generated from the server's metrics (`python -m tests.system.monito
 
 - Each node reports only itself. Counters restart with the process, and those of a database whenever it is loaded.
 - A database that is unloaded has no series. No label names a shard of the key-value service.
-- In the label `database`, a shard of a [sharded database](sharding.md) has a name such as `shop$0`.
+- In the label `database`, a shard of a [sharded database](sharding.md) has a name such as `'shop$0'`.
 - A histogram has the series `_bucket`, `_sum` and `_count`.
 - Some metrics exist only with their feature: the key-value service, TLS, or a data directory.
 
