@@ -10,8 +10,8 @@ from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
-from pynori_core.base import ConflictError
-from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
+from pynori_core.base import ConflictError, EngineError
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, key_of
 
 from pynori.documents.foreign_rows import ForeignRow, ShardImports
 from pynori.errors import WrongShard
@@ -102,6 +102,14 @@ def as_read(fetched: Fetched, conflict_raises: bool) -> ForeignDocument | None:
     raise error
 
 
+def _key(id: str) -> bytes | str:
+    """Return the key of an id, or the id itself if no document can have it."""
+    try:
+        return key_of(id)
+    except (ValueError, EngineError):
+        return id
+
+
 class DeferredReads:
     """Reads from other shards for code on the event loop, which cannot wait for them.
 
@@ -112,7 +120,7 @@ class DeferredReads:
     def __init__(self, neighbours: Neighbours) -> None:
         self.holds = neighbours.holds
         self._neighbours = neighbours
-        self._documents: dict[str, Fetched] = {}
+        self._documents: dict[bytes | str, Fetched] = {}  # by `_key`, so that each spelling of an id reads the same
         self._results: dict[str, bytes] = {}  # by question
         self._lacking_ids: dict[str, None] = {}
         self._lacking_questions: dict[str, str] = {}  # each with the id of its document
@@ -128,10 +136,10 @@ class DeferredReads:
         """The hook `DocumentSnapshot.elsewhere`."""
         if self.holds(id):
             return NotImplemented
-        if id not in self._documents:
+        if _key(id) not in self._documents:
             self._lacking_ids[id] = None
             return None
-        return as_read(self._documents[id], conflict_raises)
+        return as_read(self._documents[_key(id)], conflict_raises)
 
     def ask(self, topic: str, id: str, *values: Any) -> Any:
         """Return the result of a script's question about another shard's document, or None while that is lacking."""
@@ -143,9 +151,9 @@ class DeferredReads:
 
     async def fetch(self, ids: Iterable[str]) -> None:
         """Fetch those of some documents that other shards hold, unless they are here already."""
-        wanted = [id for id in dict.fromkeys(ids) if id not in self._documents and not self.holds(id)]
+        wanted = [id for id in dict.fromkeys(ids) if _key(id) not in self._documents and not self.holds(id)]
         if wanted:
-            self._documents.update(zip(wanted, await self._neighbours.fetch(wanted), strict=True))
+            self._documents.update(zip(map(_key, wanted), await self._neighbours.fetch(wanted), strict=True))
 
     async def fetch_lacking(self) -> None:
         await self.fetch(self._lacking_ids)

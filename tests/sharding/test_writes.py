@@ -112,6 +112,21 @@ def test_a_patched_document_of_another_shard_is_returned_with_its_new_counters(d
     assert [result["ModifiedDocument"]["@metadata"]["@counters"] for result in results] == [["Likes"]] * 2
 
 
+@pytest.mark.parametrize("shard", [1, 2])
+def test_a_returned_document_has_its_lists_after_a_put_under_another_spelling(pair, shard):
+    patched, returned = pair.sharded.id_in(0), pair.sharded.id_in(shard, "d/")
+    pair.store({patched: {}, returned: {}})
+
+    def patch(id, script):
+        return {"Type": "PATCH", "Id": id, "Patch": {"Script": script}, "ReturnDocument": True}
+
+    pair.same("POST", "/bulk_docs", {"Commands": [patch(returned, "incrementCounter(this, 'Likes', 1)")]})
+    commands = [patch(patched, f"put('{returned.upper()}', {{'@metadata': {{'@collection': 'Things'}}}})")]
+    commands.append(patch(returned, "put('third/1', {})"))
+    results = pair.same("POST", "/bulk_docs", {"Commands": commands})["Results"]
+    assert results[1]["ModifiedDocument"]["@metadata"]["@counters"] == ["Likes"]
+
+
 def test_deletion_by_prefix_reaches_all_shards(db):
     ids = one_id_per_shard(db)
     db.store({id: {} for id in [*ids, "kept/1"]})
