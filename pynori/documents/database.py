@@ -709,16 +709,26 @@ class Database:
             raise from_engine(error) from error
         return future
 
-    def submit_here(self, batch: Batch, is_accepted: bool = False) -> asyncio.Future[list[CommandResult]]:
-        """Hand a validated batch to this instance's writer, past the locks and the fence of a shard."""
+    def submit_here(
+        self, batch: Batch, is_accepted: bool = False, timestamp: int = 0
+    ) -> asyncio.Future[list[CommandResult]]:
+        """Hand a validated batch to this instance's writer, past the locks and the fence of a shard.
+
+        timestamp: the ticks that several shards have agreed on for their parts of a batch. 0 means the present.
+        """
         self._check_writable()
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
         try:
             with self._beyond_size_limit() if is_accepted else nullcontext():
-                self._writer.submit(batch, future, self._dispatcher, False, True)
+                self._writer.submit(batch, future, self._dispatcher, False, True, timestamp)
         except EngineError as error:
             raise from_engine(error) from error
         return future
+
+    @with_our_errors
+    def next_timestamp(self) -> int:
+        """Return the ticks that a write would get now."""
+        return self._writer.next_timestamp()
 
     def finish_writes(self) -> asyncio.Future[list[CommandResult]]:
         """Return a future that ends after all batches that the writer has now. A full disk does not refuse it."""

@@ -69,6 +69,15 @@ class Neighbours(Protocol):
     async def wait_for_locks(self, batch: Batch) -> None:
         """Return when no batch over several shards has locked a document of this batch."""
 
+    async def admit_replicated(self, size_bytes: int) -> None:
+        """Raise DiskFull if this instance is being filled, and its disk has no room for so many bytes of the copy."""
+
+    async def wait_for_parts(self, timestamp: int, id: str | None = None) -> None:
+        """Return when this shard has its parts of the running batches that may be dated up to `timestamp`, in ticks.
+
+        With an `id`, only the parts with that document count. Raises ShardUnavailable if one waits for a node.
+        """
+
     async def fetch(self, ids: Sequence[str], has_json: bool = True) -> list[Fetched]:
         """Return the document of each id from the shard that holds it."""
 

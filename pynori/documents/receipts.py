@@ -151,6 +151,12 @@ def find(snapshot: DocumentSnapshot, name: bytes) -> bytes | None:
     return _value(snapshot, _BY_NAME + name)
 
 
+def digest_in(receipt: bytes) -> int:
+    """Return the digest of a receipt that is not VOID."""
+    digest: int = _HEAD.unpack_from(receipt)[0]
+    return digest
+
+
 def has_expired(snapshot: DocumentSnapshot, name: bytes) -> bool:
     """Whether this instance may have dropped a receipt of this name."""
     # A name begins with an etag. The totals begin with the highest etag of this instance's dropped receipts.

@@ -202,6 +202,8 @@ async def revert_all(
     database: Database, rules: RevisionRules, moment: int, collections: Collection[str], tally: Tally
 ) -> AsyncIterator[None]:
     """Make documents what they were at a moment, in ticks; those that change meanwhile stay. Yields after each step."""
+    if database.neighbours is not None:  # other shards may have their parts of a batch already
+        await database.neighbours.wait_for_parts(database.next_timestamp())
     last_etag = database.last_etag
 
     def plan(waiting: list[StreamItem], snapshot: DocumentSnapshot) -> dict[str, Batch]:

@@ -4,6 +4,9 @@ The coordinator is the instance that was given the batch. The other shards prepa
 standbys get copies (`standby.py`). It then writes its own part together with a note, and that commit is the decision.
 The note stays until every part is applied. A transaction that is neither running nor noted was aborted, so an abort
 needs no write.
+
+All parts get one timestamp. Each shard proposes its present time once the earlier writes to its locked documents have
+ended, and the latest proposal is taken. It is part of the decision.
 """
 
 from __future__ import annotations
@@ -48,7 +51,8 @@ class Decision(msgspec.Struct, array_like=True, frozen=True):
     """The body of a decision's note."""
 
     version: int
-    participants: list[Instance]
+    participants: list[Instance]  # in memory: those that may not have applied their parts
+    timestamp: int = 0  # of all parts, in ticks. 0: a participant has version 0.3.0, so each shard dates its own.
 
 
 @dataclass(slots=True)
@@ -62,6 +66,7 @@ class _Attempt:
     asked: dict[int, Instance] = field(default_factory=dict)  # by the number of the shard
     prepared: list[PreparedPart] = field(default_factory=list)
     standbys: list[Instance] = field(default_factory=list)
+    proposals: list[int] = field(default_factory=list)  # of the other shards, for the timestamp
 
 
 class Coordinator:
@@ -80,14 +85,14 @@ class Coordinator:
         self._rand = rand
         self._running: set[bytes] = set()  # the ids of the transactions whose callers wait
         self._undecided: set[bytes] = set()  # a failed sync has left it open whether these are committed
-        self._undelivered = self._load()  # by committed transaction: the participants that may not have applied it
+        self._undelivered = self._load()  # the decisions that have notes, by the ids of their transactions
         self.own_part_count = 0  # of the running transactions that write documents of this shard
 
     @with_our_errors
-    def _load(self) -> dict[bytes, list[Instance]]:
+    def _load(self) -> dict[bytes, Decision]:
         with closing(self._database.snapshot()) as snapshot:
             notes = snapshot.extensions(Kind.NOTE, NOTES)
-        return {note.name: msgspec.msgpack.decode(note.body, type=Decision).participants for note in notes}
+        return {note.name: msgspec.msgpack.decode(note.body, type=Decision) for note in notes}
 
     @property
     def is_settled(self) -> bool:
@@ -99,6 +104,10 @@ class Coordinator:
         if id in self._undelivered:
             return Outcome.COMMITTED
         return Outcome.PENDING if id in self._running or id in self._undecided else Outcome.ABORTED
+
+    def timestamp_of(self, id: bytes) -> int:
+        """Return the timestamp of a committed batch whose note this instance has, or else 0."""
+        return self._undelivered[id].timestamp if id in self._undelivered else 0
 
     # ---- one transaction
 
@@ -122,15 +131,18 @@ class Coordinator:
             self._admit()
         id = self._rand.random_bytes(16)
         groups = [self._own.name.lower(), *(shard.name.lower() for shard, _ in split.foreign.values())]
-        attempt = _Attempt(Transaction(id, self._own, self._database.id, groups), split, parts, deadline)
+        transaction = Transaction(id, self._own, self._database.id, groups, wants_timestamp=True)
+        attempt = _Attempt(transaction, split, parts, deadline)
         lock = Lock(own, self._own.node)
         self._running.add(id)
         self.own_part_count += split.has_own_documents
         try:
             try:
                 await self._prepare_all(attempt, lock)
-                await self._copy_parts(attempt, own)
-                own_results = await self._decide(id, own, list(attempt.asked.values()), is_accepted)
+                timestamp = self._choose_timestamp(attempt)
+                await self._copy_parts(attempt, own, timestamp)
+                decision = Decision(FORMAT_VERSION, list(attempt.asked.values()), timestamp)
+                own_results = await self._decide(id, own, decision, is_accepted)
             except BaseException:
                 self._locks.release(lock)
                 if id not in self._undecided:
@@ -150,7 +162,7 @@ class Coordinator:
                 raise PartLocked("another batch over several shards has locked a document")
             self._locks.take(lock)
             preparations = (self._prepare(attempt, number) for number in attempt.parts)
-            outcomes = await asyncio.gather(*preparations, return_exceptions=True)
+            outcomes = await asyncio.gather(self._finish_earlier_writes(attempt), *preparations, return_exceptions=True)
             _raise_first([outcome for outcome in outcomes if outcome is not None])
             return
         own_group = self._shards.map.group(self._own.name)
@@ -161,6 +173,18 @@ class Coordinator:
             if number == own_number:
                 await self._locks.wait_until_free(lock, attempt.deadline)
                 self._locks.take(lock)
+                await self._finish_earlier_writes(attempt)
+
+    async def _finish_earlier_writes(self, attempt: _Attempt) -> None:
+        """Return when the writes have ended that came before the lock on this instance's documents."""
+        if attempt.split.has_own_documents:
+            await self._database.finish_writes()
+
+    def _choose_timestamp(self, attempt: _Attempt) -> int:
+        """Return the latest of the shards' present times, or 0 if a shard has proposed none."""
+        if len(attempt.proposals) < len(attempt.parts):
+            return 0
+        return max(self._database.next_timestamp(), *attempt.proposals)
 
     async def _prepare(self, attempt: _Attempt, number: int) -> None:
         shard, _ = attempt.split.foreign[number]
@@ -176,10 +200,11 @@ class Coordinator:
                 # It may have an intent, so no other instance may get the part under this id. The batch starts again.
                 raise ShardMoved(f"{shard.title} is unavailable (node {instance.node}: {error})") from error
 
-        instance, progress = await self._shards.reach(shard, send, writes=True)
-        attempt.prepared.append(PreparedPart(shard, part, instance.node, Progress(*progress)))
+        instance, (instance_id, vector, *proposal) = await self._shards.reach(shard, send, writes=True)
+        attempt.prepared.append(PreparedPart(shard, part, instance.node, Progress(instance_id, vector)))
+        attempt.proposals += proposal
 
-    async def _copy_parts(self, attempt: _Attempt, own: Batch) -> None:
+    async def _copy_parts(self, attempt: _Attempt, own: Batch, timestamp: int) -> None:
         """Give a copy of each part to a standby of its shard."""
         own_group = self._shards.map.group(self._own.name)
         if attempt.split.has_own_documents and own_group and self._standbys.choose(own_group, self._own.node):
@@ -188,40 +213,39 @@ class Coordinator:
         for prepared in attempt.prepared:
             if (standby := self._standbys.choose(prepared.shard, prepared.node)) is not None:
                 attempt.standbys.append(standby)
-                calls.append(self._standbys.send(attempt.transaction, prepared, standby))
+                calls.append(self._standbys.send(attempt.transaction, timestamp, prepared, standby))
         if calls:
             await together(calls)
 
     async def _own_part(self, shard: Shard, own: Batch) -> PreparedPart:
-        """Return this instance's commands for documents, when the writes that came before their lock have ended."""
+        """Return this instance's commands for documents."""
         part = await gil.run(own.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of_documents, own))
-        await self._database.finish_writes()
         return PreparedPart(shard, part, self._own.node, Progress.of(self._database))
 
-    async def _decide(
-        self, id: bytes, own: Batch, participants: list[Instance], is_accepted: bool
-    ) -> list[CommandResult]:
+    async def _decide(self, id: bytes, own: Batch, decision: Decision, is_accepted: bool) -> list[CommandResult]:
         """Commit this instance's part with the decision and its receipt."""
-        _add_decision(own, id, participants)
+        _add_decision(own, id, decision)
         try:
-            results = await self._database.submit_here(own, is_accepted)
+            results = await self._database.submit_here(own, is_accepted, decision.timestamp)
         except (UnknownOutcome, asyncio.CancelledError):
             self._undecided.add(id)  # the database is opened again, and then knows
             raise
-        self._undelivered[id] = participants
+        self._undelivered[id] = decision
         return results
 
     async def _abort(self, id: bytes, instances: Sequence[Instance]) -> None:
         """Release the locks of participants and standbys. One that does not hear of it asks."""
         network = self._shards.network
         reachable = [instance for instance in instances if network.is_reachable(instance.node)]
-        await asyncio.gather(*(self._send(instance, "abort", id) for instance in reachable), return_exceptions=True)
+        await asyncio.gather(
+            *(network.send(instance, "abort", (id,)) for instance in reachable), return_exceptions=True
+        )
 
     async def _apply_all(self, id: bytes, split: Split, asked: Mapping[int, Instance]) -> dict[int, list[bytes]]:
         calls = (self._apply(instance, id) for instance in asked.values())
         outcomes = dict(zip(asked, await asyncio.gather(*calls, return_exceptions=True), strict=True))
         failed = {number: outcome for number, outcome in outcomes.items() if isinstance(outcome, BaseException)}
-        self._undelivered[id] = [asked[number] for number in failed]
+        self._undelivered[id].participants[:] = [asked[number] for number in failed]
         records = {number: outcome for number, outcome in outcomes.items() if isinstance(outcome, list)}
         if unconfirmed := outcomes.keys() - records.keys():
             number = min(unconfirmed)
@@ -237,22 +261,23 @@ class Coordinator:
         deadline = asyncio.get_running_loop().time() + REOPENING_S_MAX
         while True:
             try:
-                return await self._send(instance, "apply", id)
+                return await self._send_apply(instance, id)
             except DatabaseClosed:
                 if asyncio.get_running_loop().time() > deadline:
                     raise
             await self._shards.network.next_change()
 
-    async def _send(self, instance: Instance, name: str, id: bytes) -> Any:
-        return await self._shards.network.send(instance, name, (id,))
+    async def _send_apply(self, instance: Instance, id: bytes) -> Any:
+        timestamp = self.timestamp_of(id)
+        return await self._shards.network.send(instance, "apply", (id, timestamp) if timestamp else (id,))
 
     # ---- decisions that outlive their requests
 
     async def deliver_old(self) -> None:
         """Have the participants apply what is committed, and erase the notes that nobody needs any more."""
         ids = [id for id in self._undelivered if id not in self._running]
-        await asyncio.gather(*(self._deliver(id) for id in ids if self._undelivered[id]))
-        delivered = [id for id in ids if not self._undelivered[id]][: limits.BATCH_COMMANDS_MAX]
+        await asyncio.gather(*(self._deliver(id) for id in ids if self._undelivered[id].participants))
+        delivered = [id for id in ids if not self._undelivered[id].participants][: limits.BATCH_COMMANDS_MAX]
         if not delivered:
             return
         erasures = Batch()
@@ -263,14 +288,14 @@ class Coordinator:
             del self._undelivered[id]
 
     async def _deliver(self, id: bytes) -> None:
-        for instance in list(self._undelivered[id]):
+        for instance in list(self._undelivered[id].participants):
             with suppress(PynoriError):
                 try:
-                    await self._send(self._shards.present(instance), "apply", id)
+                    await self._send_apply(self._shards.present(instance), id)
                 except PynoriError:
                     if not await self._shards.is_gone(instance):
                         raise
-                self._undelivered[id].remove(instance)
+                self._undelivered[id].participants.remove(instance)
 
 
 @with_our_errors
@@ -280,9 +305,9 @@ def _take_apart(batch: Batch, split: Split) -> tuple[Batch, dict[int, Part]]:
 
 
 @with_our_errors
-def _add_decision(own: Batch, id: bytes, participants: list[Instance]) -> None:
-    note_command(NOTES, id, msgspec.msgpack.encode(Decision(FORMAT_VERSION, participants))).add(own)
-    add_receipt(own, id)
+def _add_decision(own: Batch, id: bytes, decision: Decision) -> None:
+    note_command(NOTES, id, msgspec.msgpack.encode(decision)).add(own)
+    add_receipt(own, id, decision.timestamp)
 
 
 def _raise_first(errors: Sequence[BaseException]) -> None:

@@ -48,6 +48,7 @@ class StoredPart(msgspec.Struct, array_like=True, frozen=True):
     part: Part
     primary: Primary | None = None  # only a copy has one
     is_committed: bool = False  # only a copy has to wait after it has learned that
+    timestamp: int = 0  # of the batch. Only a copy has it, since an intent is stored before it is chosen.
 
     @property
     def awaited_node(self) -> str:
@@ -113,6 +114,7 @@ class HeldParts(ABC):
             held = self._add(stored, stored.lock(stored.part.batch()))
             held.has_note = True
             held.unwritten_at = None
+            held.lock.timestamp_min = 0
 
     def _add(self, stored: StoredPart, lock: Lock) -> HeldPart:
         self._locks.take(lock)
@@ -140,17 +142,17 @@ class HeldParts(ABC):
         note_command(self.notes_id, id, body).add(batch)
         return batch
 
-    async def _write(self, held: HeldPart) -> list[bytes]:
-        """Write a part with its receipt, and return the records of its results."""
+    async def _write(self, held: HeldPart, timestamp: int) -> list[bytes]:
+        """Write a part with the timestamp of its batch and with its receipt, and return the records of its results."""
         part = held.stored.part
 
         @with_our_errors
         def make_batch() -> Batch:
             batch = self._note(part.batch(may_be_refused=False), held.id, b"")
-            add_receipt(batch, held.id)
+            add_receipt(batch, held.id, timestamp)
             return batch
 
-        results = await self._database.submit_here(await gil.run(part.is_large, make_batch))
+        results = await self._database.submit_here(await gil.run(part.is_large, make_batch), timestamp=timestamp)
         self._remove(held)
         return records_of(results[: len(part.commands)])
 
@@ -177,13 +179,13 @@ class HeldParts(ABC):
         log.warn("sharding", text, db=self._shards.database)
         await self.drop(held.id)
 
-    async def _write_late(self, held: HeldPart) -> list[bytes] | None:
+    async def _write_late(self, held: HeldPart, timestamp: int) -> list[bytes] | None:
         """Write a part whose batch has turned out to be committed, if it is still there. Return its results."""
         async with held.turn:
             if held.id not in self._held:
                 return None
             try:
-                return await self._write(held)
+                return await self._write(held, timestamp)
             except (BadRequest, Conflict, OperationFailed) as error:
                 # A write that passes the locks has changed a document. Holding them for ever would not help.
                 text = f"a committed part for {held.describe()} cannot be applied: {error}"

@@ -66,7 +66,7 @@ class ShardInstance:
         self._own = Instance.of(shard, shards.network.node_tag)
         # The threads of the shared pool may all be waiting for fetches, so these cannot run there.
         self._readers = ThreadPoolExecutor(READERS_MAX, "pynori-shard-fetch")
-        self._locks = Locks()
+        self._locks = Locks(database.next_timestamp)
         self._departures = departures.Departures(database, shards)
         self._succession = Succession(database, shards, self._departures)
         self.catch_up = CatchUp(database, shard, shards.network)
@@ -258,6 +258,14 @@ class ShardInstance:
         if self._locks:
             await self._locks.wait_until_free(Lock(batch), self._lock_deadline())
 
+    async def wait_for_parts(self, timestamp: int, id: str | None = None) -> None:
+        deadline = self._lock_deadline()
+        await self.copies.wait_for_earlier(timestamp, id, deadline)
+        await self._locks.wait_for_earlier(timestamp, id, deadline)
+
+    async def admit_replicated(self, size_bytes: int) -> None:
+        await self._copy_guard.admit(size_bytes)
+
     def _lock_deadline(self) -> float:
         return self._loop.time() + limits.SHARD_LOCK_WAIT_MS_MAX / 1_000
 
@@ -298,7 +306,7 @@ class ShardInstance:
         finally:
             self._served_write_count -= 1
 
-    async def serve_prepare(self, sent_transaction: Any, sent_part: Any, wait_s: float) -> Progress:
+    async def serve_prepare(self, sent_transaction: Any, sent_part: Any, wait_s: float) -> Sequence[str | int]:
         part = msgspec.convert(sent_part, Part)
         batch = await _batch_of(part)
         stored = StoredPart(FORMAT_VERSION, msgspec.convert(sent_transaction, Transaction), part)
@@ -313,14 +321,15 @@ class ShardInstance:
             await self.intents.prepare(stored, batch, lock)
 
         await self._uninterrupted(prepare())
-        return Progress.of(self._database)
+        progress = Progress.of(self._database)
+        return (*progress, self._database.next_timestamp()) if stored.transaction.wants_timestamp else progress
 
     async def serve_stand_by(self, sent_copy: Any) -> None:
         copy = msgspec.convert(sent_copy, StoredPart)
         await self.copies.take(copy, await _batch_of(copy.part))
 
-    def serve_apply(self, id: bytes) -> Awaitable[list[bytes] | None]:
-        return self._uninterrupted(self.intents.apply(id))
+    def serve_apply(self, id: bytes, timestamp: int = 0) -> Awaitable[list[bytes] | None]:
+        return self._uninterrupted(self.intents.apply(id, timestamp))
 
     def serve_abort(self, id: bytes) -> Awaitable[None]:
         return self._uninterrupted(self.copies.drop(id) if id in self.copies else self.intents.drop(id))
@@ -336,12 +345,13 @@ class ShardInstance:
 
     def serve_part_state(self, id: bytes) -> PartState:
         vector = self._database.change_vector  # first, so that it counts no write that has a receipt which is not found
-        if has_receipt(self._database, id):
-            return PartState(Outcome.APPLIED, *Progress.of(self._database))
+        if (timestamp := receipt_timestamp(self._database, id)) is not None:
+            return PartState(Outcome.APPLIED, *Progress.of(self._database), timestamp)
         if id in self.intents or self.coordinator.decision(id) is Outcome.PENDING:
             return PartState(Outcome.PENDING, self._database.id, vector)
-        outcome = Outcome.COMMITTED if self.copies.knows_commit(id) else Outcome.UNKNOWN
-        return PartState(outcome, self._database.id, vector)
+        if (timestamp := self.copies.committed_at(id)) is not None:
+            return PartState(Outcome.COMMITTED, self._database.id, vector, timestamp)
+        return PartState(Outcome.UNKNOWN, self._database.id, vector, self.coordinator.timestamp_of(id))
 
     @with_our_errors
     def serve_chunk(self, digest: bytes, size_bytes: int, number: int) -> bytes:

@@ -71,19 +71,19 @@ class Intents(HeldParts):
             if getattr(error.__cause__, "command_index", None) != last_position:
                 raise
 
-    async def apply(self, id: bytes) -> list[bytes] | None:
+    async def apply(self, id: bytes, timestamp: int) -> list[bytes] | None:
         """Write an intent whose batch is committed, and return its results. None: it was written long ago."""
         if (intent := self._held.get(id)) is not None:
             async with intent.turn:
                 if id in self._held:
-                    return await self._write(intent)
+                    return await self._write(intent, timestamp)
         return self._results.get(id)
 
     async def _resolve(self, intent: HeldPart) -> None:
-        decision = await find_decision(self._shards, intent.stored.transaction)
+        decision, timestamp = await find_decision(self._shards, intent.stored.transaction)
         if decision is Outcome.ABORTED:
             await self.drop(intent.id)
         elif decision is Outcome.GIVEN_UP:
             await self._give_up(intent)
-        elif decision is Outcome.COMMITTED and (records := await self._write_late(intent)) is not None:
+        elif decision is Outcome.COMMITTED and (records := await self._write_late(intent, timestamp)) is not None:
             self._results.put(intent.id, records)

@@ -77,14 +77,14 @@ class Standbys:
         instances = (Instance.of(shard, node) for node in nodes)
         return next((instance for instance in instances if instance not in self._paused_until), None)
 
-    async def send(self, transaction: Transaction, prepared: PreparedPart, standby: Instance) -> None:
+    async def send(self, transaction: Transaction, timestamp: int, prepared: PreparedPart, standby: Instance) -> None:
         """Try to give a copy of a part to a standby. No other may get one, since this one may have it after a failure.
 
         Raises ShardMoved if the primary has failed, which is a common reason why its standby lags behind.
         """
         progress = prepared.progress
         primary = Primary(prepared.node, progress.id, _etag_in(progress.vector, progress.id))
-        copy = StoredPart(FORMAT_VERSION, transaction, prepared.part, primary)
+        copy = StoredPart(FORMAT_VERSION, transaction, prepared.part, primary, timestamp=timestamp)
         size_bytes = prepared.part.size_bytes + sum(content.size_bytes for content in prepared.part.contents())
         try:
             async with asyncio.timeout(WAIT_S + size_bytes * WAIT_S_PER_BYTE):
@@ -118,7 +118,7 @@ class Copies(HeldParts):
     notes_id = "sharding/copies"
 
     def __init__(self, database: Database, own: Instance, shards: Shards) -> None:
-        super().__init__(database, own, Locks(), shards)
+        super().__init__(database, own, Locks(database.next_timestamp), shards)
         self._blocked: set[bytes] = set()  # the ids of the copies that a resharding keeps from being ended
 
     # ---- clients' writes
@@ -129,6 +129,9 @@ class Copies(HeldParts):
     async def wait_until_free(self, batch: Batch, deadline: float) -> None:
         if self._locks:
             await self._locks.wait_until_free(Lock(batch), deadline)
+
+    async def wait_for_earlier(self, timestamp: int, id: str | None, deadline: float) -> None:
+        await self._locks.wait_for_earlier(timestamp, id, deadline)
 
     def close(self) -> None:
         self._locks.close()
@@ -155,8 +158,10 @@ class Copies(HeldParts):
         finally:
             self._database.unlisten(committed.set)
 
-    def knows_commit(self, id: bytes) -> bool:
-        return id in self._held and self._held[id].stored.is_committed
+    def committed_at(self, id: bytes) -> int | None:
+        """Return the timestamp of a batch if its copy says that it is committed."""
+        copy = self._held.get(id)
+        return copy.stored.timestamp if copy is not None and copy.stored.is_committed else None
 
     async def drop_applied(self) -> None:
         """Drop the copies of the parts that replication has brought."""
@@ -220,7 +225,7 @@ class Copies(HeldParts):
                 raise ShardUnavailable(f"it may have written a part that it has not replicated ({failure})")
             decisions.raise_failure(results)
             self._require_no_targets(copy, group)
-            await self._write_late(copy)
+            await self._write_late(copy, copy.stored.timestamp)
 
     async def _drop_if_arrived(self, copy: HeldPart, states: list[PartState]) -> None:
         """Drop a copy if the primary may have sent the part to one of the instances that have responded.
@@ -241,7 +246,7 @@ class Copies(HeldParts):
 
     async def _follow_decision(self, copy: HeldPart, group: Shard) -> None:
         """Drop a copy if its batch was aborted, and make a note if it was committed."""
-        decision = await decisions.find_decision(self._shards, copy.stored.transaction)
+        decision, _ = await decisions.find_decision(self._shards, copy.stored.transaction)
         if decision is Outcome.ABORTED:
             await self.drop(copy.id)
         elif decision is Outcome.GIVEN_UP:

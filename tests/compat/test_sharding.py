@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import msgspec
+import pytest
 from pynori_core.documents import batch_keys
 
 from pynori.orchestrator.commit import Decision
@@ -12,6 +13,7 @@ from pynori.orchestrator.parts import Part
 from pynori.orchestrator.shards import Instance
 
 FOLDER = Path(__file__).parent / "sharding"
+TIMESTAMP = 639_342_000_000_000_000
 TRANSACTION = Transaction(b"0123456789abcdef", Instance("A", "shop$0", "group"), "coordinator", ["shop$0", "shop$1"])
 
 
@@ -21,7 +23,9 @@ def test_an_intent_of_format_1():
     assert (intent.version, intent.transaction, intent.primary) == (1, TRANSACTION, None)
     batch = intent.part.batch()
     assert batch_keys(batch) == ({b"orders/1", b"orders/2", b"orders/3"}, [b"drafts/"])
-    assert msgspec.msgpack.encode(StoredPart(1, TRANSACTION, Part.of(batch, [0, 1, 2, 3]))) == stored
+    assert StoredPart(1, TRANSACTION, Part.of(batch, [0, 1, 2, 3])) == msgspec.structs.replace(
+        intent, part=Part([tuple(command) for command in intent.part.commands], intent.part.grows)
+    )
 
 
 def test_a_copy_of_format_1():
@@ -33,3 +37,12 @@ def test_a_copy_of_format_1():
 def test_a_decision_of_format_1():
     decision = msgspec.msgpack.decode((FOLDER / "decision-1.msgpack").read_bytes(), type=Decision)
     assert decision == Decision(1, [Instance("B", "shop$1", "group")])
+
+
+@pytest.mark.parametrize(("name", "note_type"), [("copy", StoredPart), ("decision", Decision)])
+def test_a_note_with_a_timestamp_begins_with_the_fields_that_version_0_3_0_reads(name, note_type):
+    stored = (FOLDER / f"{name}-1-timestamp.msgpack").read_bytes()
+    note = msgspec.msgpack.decode(stored, type=note_type)
+    assert (note.timestamp, msgspec.msgpack.encode(note)) == (TIMESTAMP, stored)
+    earlier = msgspec.msgpack.decode((FOLDER / f"{name}-1.msgpack").read_bytes(), type=note_type)
+    assert msgspec.structs.replace(note, timestamp=0) == earlier

@@ -31,6 +31,6 @@ cdef class DocumentWriter:
     cdef uint32_t inside               # calls under way, atomic; the merger is destroyed when there are none
     cdef Merger* enter(self) except NULL
     cdef UserTxn* hand_over(self, Batch batch, bint skips_validation) except NULL
-    cdef object execute_for(self, Batch batch, UserAnswer answer)
+    cdef object execute_for(self, Batch batch, UserAnswer answer, uint64_t timestamp)
     cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
-                        bint skips_validation) except -1
+                        bint skips_validation, uint64_t timestamp) except -1

@@ -249,22 +249,24 @@ cdef class DocumentWriter:
         return user
 
     def submit(self, Batch batch not None, future not None, Dispatcher dispatcher not None, bint single=False,
-               bint skips_validation=False):
+               bint skips_validation=False, uint64_t timestamp=0):
         """Queue a batch; the future gets the list of its CommandResults (single: the only one), or an exception.
 
+        timestamp: the ticks that its rows get, if it is a part of a batch over several shards.
         To be called on the dispatcher's loop. Raises: Busy, Closed; the batch is used up all the same.
         """
         if batch.count == 0 and not batch.handed_over:
             future.set_result([])
         else:
-            self.submit_for(batch, future, dispatcher, ANSWER_SINGLE if single else ANSWER_LIST, skips_validation)
+            self.submit_for(batch, future, dispatcher, ANSWER_SINGLE if single else ANSWER_LIST, skips_validation,
+                            timestamp)
 
     def submit_frame(self, Batch batch not None, future not None, Dispatcher dispatcher not None):
         """As submit, of a batch that a frame was added to; the future gets an Applied."""
-        self.submit_for(batch, future, dispatcher, ANSWER_APPLIED, True)
+        self.submit_for(batch, future, dispatcher, ANSWER_APPLIED, True, 0)
 
     cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer,
-                        bint skips_validation) except -1:
+                        bint skips_validation, uint64_t timestamp) except -1:
         """Queue a batch for a future."""
         cdef UserTxn* user
         cdef Merger* merger = self.enter()
@@ -272,6 +274,7 @@ cdef class DocumentWriter:
         try:
             user = self.hand_over(batch, skips_validation)
             user.answer = answer
+            user.timestamp = timestamp
             user.sink = &dispatcher.sink
             user.owner = <void*>owner
             Py_INCREF(owner)
@@ -284,18 +287,18 @@ cdef class DocumentWriter:
             atomic_add32(&self.inside, <uint32_t>-1)
         return 0
 
-    def execute(self, Batch batch not None):
+    def execute(self, Batch batch not None, uint64_t timestamp=0):
         """Write a batch and wait for it without the GIL, in this thread when nobody else writes.
 
-        Returns: the list of its CommandResults. Raises: what refused it.
+        timestamp: as in submit. Returns: the list of its CommandResults. Raises: what refused it.
         """
-        return self.execute_for(batch, ANSWER_LIST)
+        return self.execute_for(batch, ANSWER_LIST, timestamp)
 
     def execute_frame(self, Batch batch not None):
         """As execute, of a batch that a frame was added to; returns an Applied."""
-        return self.execute_for(batch, ANSWER_APPLIED)
+        return self.execute_for(batch, ANSWER_APPLIED, 0)
 
-    cdef object execute_for(self, Batch batch, UserAnswer answer):
+    cdef object execute_for(self, Batch batch, UserAnswer answer, uint64_t timestamp):
         cdef UserTxn* user
         cdef Merger* merger = self.enter()
         cdef int code
@@ -303,6 +306,7 @@ cdef class DocumentWriter:
             if batch.count == 0:
                 return []
             user = self.hand_over(batch, answer == ANSWER_APPLIED)
+            user.timestamp = timestamp
             with nogil:
                 code = merger_execute(merger, user)
         finally:
@@ -401,6 +405,13 @@ cdef class DocumentWriter:
         cdef Merger* merger = self.enter()
         atomic_store64(&merger.writer.now_max, ticks)
         atomic_add32(&self.inside, <uint32_t>-1)
+
+    def next_timestamp(self) -> int:
+        """Return the ticks that a write would get now."""
+        cdef Merger* merger = self.enter()
+        cdef uint64_t ticks = writer_next_timestamp(merger.writer)
+        atomic_add32(&self.inside, <uint32_t>-1)
+        return ticks
 
     def end_ids_with(self, bytes tag not None):
         """The tag that ends the ids which the writer makes, of 1 to 4 letters or digits. Else it is the node's."""

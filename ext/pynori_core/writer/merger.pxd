@@ -46,6 +46,7 @@ cdef struct UserTxn:                   # one user transaction, from hand-over to
     uint8_t* commands                  # malloc'd records
     size_t commands_size
     uint32_t command_count
+    uint64_t timestamp                 # ticks that its rows get; 0: those of the writer's clock
     Output results
     CommandFailure failure             # failure.code is the outcome
     uint64_t number                    # user transaction number, 0 when it failed

@@ -255,6 +255,7 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
     error_clear(&user.failure.detail)
     user.number = merger.next_user_txn
     writer.user_txn = user.number
+    writer_choose_timestamp(writer, user.timestamp)
     if several:
         code = writer_flush(writer)
         if code == OK:

@@ -43,6 +43,8 @@ cdef struct Writer:
     Finger fingers[4]                  # of the table of items (TABLE_FINGERS)
     DatabaseState state
     uint64_t now                       # ticks, of the whole transaction
+    uint64_t timestamp                 # ticks that the rows of the user transaction get
+    uint64_t timestamp_min             # the latest that a shard has written ahead of its own clock; atomic
     uint64_t ages_until                # ticks beyond which revisions do not age, whatever `now` says; atomic. 0: none
     uint64_t exempt_before             # ticks before which arriving versions are exempt from revision rules; atomic
     uint64_t now_max                   # ticks that `now` does not exceed, whatever the clock says; atomic. 0: none
@@ -89,6 +91,8 @@ cdef struct Subject:                   # the item a command is about, and what i
 
 cdef Writer* writer_create() noexcept nogil                            # NULL: no memory
 cdef void writer_destroy(Writer* writer) noexcept nogil
+cdef uint64_t writer_next_timestamp(Writer* writer) noexcept nogil
+cdef void writer_choose_timestamp(Writer* writer, uint64_t agreed) noexcept nogil
 cdef int writer_begin(Writer* writer, Txn* txn, const DocumentTables* known) noexcept nogil
 # Write counters and state to their trees; before a commit or a savepoint.
 cdef int writer_flush(Writer* writer) noexcept nogil

@@ -5,8 +5,8 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_FOREIGN, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_load32, atomic_load64, error_set, likely,
-    max64, min64, output_append, output_init, output_release, output_reserve, unlikely,
+    E_CORRUPT, E_FOREIGN, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_load32, atomic_load64, atomic_store64,
+    error_set, likely, max64, min64, output_append, output_init, output_release, output_reserve, unlikely,
 )
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LARGE, COVER_SIMPLE_VECTOR, COVER_SPELLING, DATABASE_ID_SIZE, ETAG_MAX,
@@ -26,6 +26,7 @@ from pynori_core.trees cimport (
 cdef enum:
     MAKE_ID_TRIES_MAX = 20000          # with steps that grow, they pass over ten billion ids that are taken
     SHARD_ID_TRIES_MAX = 33554432      # enough to find an id for a shard of one bucket
+    CLOCK_LEAD_TICKS_MAX = 600000000   # one minute. A row that is dated further ahead shows a wrong date, not a skew.
 
 
 cdef int broken(Writer* writer, const char* what) noexcept nogil:
@@ -68,10 +69,35 @@ cdef void writer_destroy(Writer* writer) noexcept nogil:
         free(writer)
 
 
+cdef inline uint64_t writer_clock(Writer* writer) noexcept nogil:
+    return min64(timestamp_now(), atomic_load64(&writer.now_max) or UINT64_MAX)
+
+
+cdef uint64_t writer_next_timestamp(Writer* writer) noexcept nogil:
+    """Return the timestamp that a write would get now. Any thread may call it."""
+    return max64(writer_clock(writer), atomic_load64(&writer.timestamp_min))
+
+
+cdef void writer_choose_timestamp(Writer* writer, uint64_t agreed) noexcept nogil:
+    """Choose the timestamp of a user transaction: the one that several shards have agreed on, or else the present.
+
+    An agreed one may come from a clock that is ahead. No later write gets an earlier one.
+    """
+    if unlikely(agreed > writer.now):
+        atomic_store64(&writer.timestamp_min, max64(writer.timestamp_min, agreed))
+    writer.timestamp = agreed or max64(writer.now, writer.timestamp_min)
+
+
+cdef void writer_follow_clock(Writer* writer, uint64_t ticks) noexcept nogil:
+    """A shard stores a row from a node whose clock is ahead. The batches that replace it must not be dated earlier."""
+    if writer.tables.buckets != NULL and ticks <= writer.now + CLOCK_LEAD_TICKS_MAX:
+        atomic_store64(&writer.timestamp_min, max64(writer.timestamp_min, ticks))
+
+
 cdef int writer_begin(Writer* writer, Txn* txn, const DocumentTables* known) noexcept nogil:
     tables_bind(known, txn, &writer.tables)
     table_use_fingers(&writer.tables.items, writer.fingers)
-    writer.now = min64(timestamp_now(), atomic_load64(&writer.now_max) or UINT64_MAX)
+    writer.now = writer_clock(writer)
     return writer_reload(writer)
 
 
@@ -233,7 +259,7 @@ cdef inline void subject_begin(Writer* writer, Subject* subject, const uint8_t* 
     subject.id_size = id_size
     subject.key = key
     subject.key_size = key_size
-    subject.last_modified = writer.now
+    subject.last_modified = writer.timestamp
 
 
 cdef int subject_start(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
@@ -446,6 +472,8 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
         return code if code != OK else broken(writer, b"the last etag is behind the rows")
     if unlikely(subject.body_size >= HUGE_DOCUMENT_BYTES) and kind == ITEM_DOCUMENT:
         huge_note(writer.tables.database_id, subject.id, subject.id_size, subject.body_size)
+    if unlikely(subject.last_modified > writer.now):
+        writer_follow_clock(writer, subject.last_modified)
     header = <ItemHeader*>row
     memset(header, 0, sizeof(ItemHeader))
     header.kind = kind

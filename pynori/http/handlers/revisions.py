@@ -14,10 +14,11 @@ from pynori_core.documents import DocumentSnapshot, StreamItem
 from pynori.documents.database import Database
 from pynori.documents.flagged_revisions import FlaggedSearch
 from pynori.documents.kinds import Flag, Kind
+from pynori.documents.neighbours import Neighbours
 from pynori.documents.revisions import NO_LIMIT, history, included_revisions, json_of, moment_ticks
 from pynori.errors import with_our_errors
 from pynori.http.core.request import Request
-from pynori.http.core.response import Answer, Reply, Response, StreamResponse, json_response
+from pynori.http.core.response import Answer, Reply, Response, StreamResponse, json_response, settle
 from pynori.http.core.stream import PAGE_SIZE_MAX, read_ahead
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, LOOP_EXTENSIONS_MAX, LOOP_ITEMS_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.queries.json_text import fields_of
@@ -40,9 +41,18 @@ def get(request: Request) -> Reply:
     glued = (key.removeprefix("before").upper() for key in request.query if key.startswith("before"))
     before = request.text("before") or next(glued, "")
     database = request.open_database().database
-    if before:
-        return at_time(request, database, id, moment_ticks(before, "'before'"))
-    return page_of_history(request, database, id, start, page_size)
+    if not before:
+        return page_of_history(request, database, id, start, page_size)
+    ticks = moment_ticks(before, "'before'")
+    if database.neighbours is None:
+        return at_time(request, database, id, ticks)
+    return at_time_in_shard(request, database.neighbours, id, ticks)
+
+
+async def at_time_in_shard(request: Request, neighbours: Neighbours, id: str, ticks: int) -> Answer:
+    """Respond as `at_time`, once this shard has its part of a batch that other shards may show for that time."""
+    await neighbours.wait_for_parts(ticks, id)
+    return await settle(at_time(request, request.open_database().database, id, ticks))
 
 
 @with_our_errors

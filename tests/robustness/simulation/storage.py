@@ -19,6 +19,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -254,7 +255,7 @@ class Writer:
 
     def __init__(self, store: DocumentStore) -> None:
         self.real = DocumentWriter(store)
-        self.waiting: list[tuple[Batch, asyncio.Future[Any], str, str | None]] = []
+        self.waiting: list[tuple[Batch, asyncio.Future[Any], str, str | None, int]] = []
         self._dispatcher: Dispatcher | None = None
         loop = asyncio.get_running_loop()
         assert isinstance(loop, NodeLoop)
@@ -277,19 +278,22 @@ class Writer:
         dispatcher: Dispatcher,
         single: bool = False,
         skips_validation: bool = False,  # no simulated database has a schema
+        timestamp: int = 0,
     ) -> None:
         if len(batch) == 0:
             future.set_result([])
         else:
-            self._take(batch, future, dispatcher, "single" if single else "list")
+            self._take(batch, future, dispatcher, "single" if single else "list", timestamp)
 
     def submit_frame(self, batch: Batch, future: asyncio.Future[Any], dispatcher: Dispatcher) -> None:
         self._take(batch, future, dispatcher, "frame")
 
-    def _take(self, batch: Batch, future: asyncio.Future[Any], dispatcher: Dispatcher, answer: str) -> None:
+    def _take(
+        self, batch: Batch, future: asyncio.Future[Any], dispatcher: Dispatcher, answer: str, timestamp: int = 0
+    ) -> None:
         self.real.counters()  # raises when it is closed
         self._dispatcher = dispatcher
-        self.waiting.append((batch, future, answer, self.real.growth_refused))
+        self.waiting.append((batch, future, answer, self.real.growth_refused, timestamp))
         if not self._is_due:
             self._is_due = True
             loop, storage = self._threads.loop, self._threads.storage
@@ -321,10 +325,10 @@ class Writer:
         waiting, self.waiting = self.waiting, []
         told = []
         growth_refused = self.real.growth_refused
-        for batch, future, answer, growth_refused_then in waiting:
+        for batch, future, answer, growth_refused_then, timestamp in waiting:
             self.real.growth_refused = growth_refused_then  # the real writer decides when it is given the batch
             try:
-                result = self._threads.storage.act(lambda batch=batch, answer=answer: self._execute(batch, answer))
+                result = self._threads.storage.act(partial(self._execute, batch, answer, timestamp))
             except EngineError as error:
                 assert self._dispatcher is not None
                 told.append(_failed(future, self._dispatcher.make_exception(error)))
@@ -333,10 +337,10 @@ class Writer:
         self.real.growth_refused = growth_refused
         return told
 
-    def _execute(self, batch: Batch, answer: str) -> Any:
+    def _execute(self, batch: Batch, answer: str, timestamp: int) -> Any:
         if answer == "frame":
             return self.real.execute_frame(batch)
-        results = self.real.execute(batch)
+        results = self.real.execute(batch, timestamp)
         return results[0] if answer == "single" else results
 
     def execute(self, batch: Batch) -> Any:
@@ -350,6 +354,9 @@ class Writer:
 
     def limit_time(self, margin_ms: int | None) -> None:
         self._threads.storage.act(lambda: self.real.limit_time(margin_ms))
+
+    def next_timestamp(self) -> int:
+        return self._threads.storage.act(self.real.next_timestamp)
 
     def end_ids_with(self, tag: bytes) -> None:
         self.real.end_ids_with(tag)
