@@ -37,6 +37,10 @@ RETIRED = "Retired"  # of a Rehab or a Promotable: it sends what it has, and goe
 DRAINED = "Drained"
 UNDRAINED = "its node was drained"  # why an instance is a Rehab, until it has caught up
 ALL_NODES = "*"
+NOT_OPEN = "DatabaseNotLoaded"
+NO_MENTOR = "WaitingForMentor"
+# The .NET client reads a status into an enumeration, and fails on a name that it lacks. These are its nearest names.
+_CLIENT_STATUSES = {NOT_OPEN: "WaitingForResponse", NO_MENTOR: "WaitingForResponse", RETIRED: "Ok", DRAINED: "Ok"}
 
 
 def new(members: Sequence[str], ids: tuple[str, str], is_dynamic: bool) -> Topology:
@@ -324,6 +328,17 @@ def _without(topology: Mapping[str, Any], tag: str) -> Topology:
     for field in ("PredefinedMentors", "DemotionReasons", "PromotablesStatus"):
         changed[field] = {each: value for each, value in topology[field].items() if each != tag}
     return changed
+
+
+def status_for_clients(status: str) -> str:
+    """Return the status of an instance under a name that RavenDB's clients know."""
+    return _CLIENT_STATUSES.get(status, status)
+
+
+def for_clients(topology: Mapping[str, Any]) -> Topology:
+    """Return a topology as responses have it. `DemotionReasons` tells more than its statuses."""
+    statuses = {tag: status_for_clients(status) for tag, status in topology["PromotablesStatus"].items()}
+    return {**topology, "PromotablesStatus": statuses}
 
 
 def ordered(members: list[str], order: Sequence[str]) -> list[str]:

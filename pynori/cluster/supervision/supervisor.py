@@ -46,13 +46,13 @@ from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as groups
-from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.database_topology import NO_MENTOR, NOT_OPEN, Topology
 from pynori.cluster.model.sharding import SEPARATOR
 from pynori.cluster.supervision.reports import FAILED, FULL, OPEN, Instance, NodeHealth
 from pynori.errors import InvalidArgument
 
 # What is shown of an instance that is not a Member yet.
-NOT_SEEN, NOT_OPEN, NO_MENTOR = "NotResponding", "DatabaseNotLoaded", "WaitingForMentor"
+NOT_SEEN = "NotResponding"
 BEHIND, INDEXING = "ChangeVectorNotMerged", "IndexNotUpToDate"
 _SENTENCES = {
     NOT_SEEN: "its node does not respond",

@@ -148,7 +148,7 @@ async def create(request: Request) -> Response:
     records, etag = request.server.state.records, (request.etag(b"etag") or "")[:20]
     if etag.isdecimal() and int(etag) and (found := record_for_clients(request, name)):
         disabled = typed(record, Disabled=SWITCH).get("Disabled")
-        shown = {field: found[field] for field in ("Topology", "Sharding")} if found["Sharding"] else {}
+        shown = {field: found[field] for field in ("Topology", "Sharding")}
         change = partial(_update_as_shown, shown, record, int(etag))
         index = await records.update(request.server.state.sharded.record_name(name), change)
         if disabled is not None and disabled != bool(found["Disabled"]):
@@ -172,7 +172,7 @@ async def create(request: Request) -> Response:
         {
             "RaftCommandIndex": created.raft_index,
             "Name": created.name,
-            "Topology": created.topology,
+            "Topology": database_topology.for_clients(created.topology),
             "NodesAddedTo": addresses(request, instances(created.topology)),
         },
         status=201,
@@ -241,7 +241,11 @@ def record_for_clients(request: Request, name: str) -> Record | None:
     state = request.server.state
     found = state.records.get(state.sharded.record_name(name))
     shard_map = state.sharded.get(name)
-    return found if found is None or shard_map is None else shown_record(shard_map, found)
+    if found is None:
+        return None
+    if shard_map is not None:
+        return shown_record(shard_map, found)
+    return {**found, "Topology": database_topology.for_clients(found["Topology"])}
 
 
 def record_of_path(request: Request) -> Response:
@@ -373,15 +377,16 @@ def nodes_topology(request: Request, known: dict[str, Any]) -> dict[str, Any]:
             {"NodeTag": tag, "NodeUrl": urls.get(tag), "ResponsibleNode": mentor(known, tag)} for tag in known[field]
         ]
 
+    def status(tag: str) -> dict[str, Any]:
+        detail = known["PromotablesStatus"].get(tag, "NotResponding" if tag in away else "Ok")
+        # Only Pynori's command line asks for `shards`, and that of version 0.3.0 reads the detail in `LastStatus`.
+        shown = detail if request.flag("shards") else database_topology.status_for_clients(detail)
+        more = {} if shown == detail else {"Detail": detail}
+        return {"LastStatus": shown, "LastError": known["DemotionReasons"].get(tag), **more}
+
     return {
         **{field: nodes(field) for field in ROLES},
-        "Status": {
-            tag: {
-                "LastStatus": known["PromotablesStatus"].get(tag, "NotResponding" if tag in away else "Ok"),
-                "LastError": known["DemotionReasons"].get(tag),
-            }
-            for tag in instances(known)
-        },
+        "Status": {tag: status(tag) for tag in instances(known)},
         "PriorityOrder": known["PriorityOrder"],
         "PausedReplication": database_topology.paused(known),
         "DynamicNodesDistribution": known["DynamicNodesDistribution"],
@@ -450,8 +455,11 @@ def refuse_sharded(request: Request, name: str) -> None:
     """Raise OperationFailed if a request that is about one group of instances names a whole sharded database."""
     state = request.server.state
     if not state.records.has(name) and (shard_map := state.sharded.get(name)) is not None:
-        shards = ", ".join(shard.name for shard in shard_map.shards[:8])
-        raise OperationFailed(f"database '{name}' is sharded. Name one of its shards: {shards}")
+        numbers = ", ".join(str(shard.number) for shard in shard_map.shards)
+        raise OperationFailed(
+            f"database '{name}' is sharded. Name one of its shards, which are {numbers}. On the command line, add "
+            "--shard N. In a request, append a dollar sign and the number to the name."
+        )
 
 
 def named_record(request: Request, name: str) -> dict[str, Any]:
@@ -548,7 +556,7 @@ def changed_topology(
         {
             "RaftCommandIndex": raft_index,
             "Name": found["DatabaseName"],
-            "Topology": found["Topology"],
+            "Topology": database_topology.for_clients(found["Topology"]),
             "NodesAddedTo": addresses(request, added),
         },
         status=status,

@@ -9,7 +9,7 @@ from typing import Any, Final
 from pynori_core.documents import id_bucket
 
 from pynori import limits
-from pynori.cluster.model import sharding
+from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.sharding import BUCKET_COUNT
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError
 from pynori.http.core.access import Permission
@@ -54,7 +54,7 @@ async def add_shard(request: Request) -> Response:
     added = {
         "DatabaseName": sharding.plain_name(shard.name),
         "ShardNumber": shard.number,
-        "ShardTopology": shard.topology,
+        "ShardTopology": database_topology.for_clients(shard.topology),
     }
     return json_response({**added, "RaftCommandIndex": request.server.state.raft_index}, status=201)
 

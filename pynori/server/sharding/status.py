@@ -98,7 +98,7 @@ def shown_record(shard_map: ShardMap, record: Record) -> Record:
     topology = shown_topology(shard_map)
     ranges = sorted((start, shard.number) for shard in shard_map.shards for start, _ in shard.buckets)
     shown = {
-        "Shards": {str(shard.number): shard.topology for shard in shard_map.shards},
+        "Shards": {str(shard.number): database_topology.for_clients(shard.topology) for shard in shard_map.shards},
         "Orchestrator": {"Topology": topology},
         "BucketRanges": [{"BucketRangeStart": start, "ShardNumber": number} for start, number in ranges],
         "Prefixed": [],
