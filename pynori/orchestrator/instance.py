@@ -28,7 +28,15 @@ from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, Shar
 from pynori.orchestrator import departures
 from pynori.orchestrator.catch_up import CatchUp
 from pynori.orchestrator.commit import Coordinator
-from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, PartState, Transaction, has_receipt
+from pynori.orchestrator.copy_guard import CopyGuard
+from pynori.orchestrator.decisions import (
+    FORMAT_VERSION,
+    Outcome,
+    PartState,
+    Transaction,
+    has_receipt,
+    receipt_timestamp,
+)
 from pynori.orchestrator.held_parts import StoredPart, copy_contents, problems_of
 from pynori.orchestrator.imports import Imports
 from pynori.orchestrator.intents import Intents
@@ -56,12 +64,13 @@ CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the da
 class ShardInstance:
     """The `Neighbours` of a shard's database, and what the other shards call on it. Belongs to its event loop."""
 
-    def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand) -> None:
+    def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand, copy_guard: CopyGuard) -> None:
         self.shards = shards
         self.shard = shard
         self.is_leaving = False  # the instance is being removed from its group, and takes no new batches
         self._database = database
         self._rand = rand
+        self._copy_guard = copy_guard
         self._loop = asyncio.get_running_loop()
         self._own = Instance.of(shard, shards.network.node_tag)
         # The threads of the shared pool may all be waiting for fetches, so these cannot run there.
@@ -91,6 +100,7 @@ class ShardInstance:
         self.shard = shard
         self._succession.follow(shard)
         self.catch_up.follow(shard)
+        self._copy_guard.follow(shard)
         if shard.state is State.RETIRED:
             self._buckets = None
         if shard.state is not State.FENCED:
@@ -176,7 +186,8 @@ class ShardInstance:
             await self.coordinator.deliver_old()
 
     def problems(self) -> list[Problem]:
-        return problems_of([*self.intents.stuck(), *self.copies.stuck()]) + self.catch_up.problems()
+        locked = problems_of([*self.intents.stuck(), *self.copies.stuck()])
+        return locked + self.catch_up.problems() + self._copy_guard.problems()
 
     async def close(self) -> None:
         self._is_closed = True
@@ -385,6 +396,9 @@ class ShardInstance:
     async def serve_adopt_departures(self, sources: Sequence[Sequence[str]]) -> None:
         for source in sources:
             await self._departures.adopt(Instance(*source), self.shard.buckets)
+
+    def serve_copy_pause(self) -> str | None:
+        return self._copy_guard.pause
 
     def serve_question(self, question: str) -> bytes:
         with closing(self._database.snapshot()) as snapshot:

@@ -117,10 +117,12 @@ class IncomingLink:
         if self._task is None:
             self._on_end(self)
 
-    def _check_size(self) -> None:
+    async def _check_size(self, size_bytes: int) -> None:
         """Another database waits at this one's limit. Another instance must not: its deletions would wait too."""
         if self._is_external and "successor" not in self.hello:
             self._database.check_size()
+        if self._database.neighbours is not None:
+            await self._database.neighbours.admit_replicated(size_bytes)
 
     async def _run(self) -> None:
         try:
@@ -128,7 +130,7 @@ class IncomingLink:
                 self._came.clear()
                 await self._apply_all()
                 if self._asked is not None and not self._is_lost:
-                    self._check_size()
+                    await self._check_size(len(self._asked[1]))
                     self.channel.send(messages.WANTED, await self._contents.answer(*self._asked))
                     self._asked = None
                 await self._came.wait()
@@ -150,7 +152,7 @@ class IncomingLink:
         while (batch := receiver.next()) is not None and not self._is_lost:
             self._contents.check_complete()
             if batch.items:
-                self._check_size()
+                await self._check_size(len(batch.items))
             words = (batch.items, self.source, batch.position, batch.vector)
             if len(batch.items) > limits.REPLICATION_INLINE_SIZE_BYTES:
                 made = await asyncio.get_running_loop().run_in_executor(None, database.frame_batch, *words)

@@ -10,7 +10,7 @@ from typing import Any
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import database_topology, sharding, topology
 from pynori.cluster.model.records import Record
-from pynori.cluster.model.sharding import Shard, ShardMap
+from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state.replica import Replica
 from pynori.errors import NamedDatabaseDoesNotExist, OperationFailed
 
@@ -79,13 +79,14 @@ class ShardedDatabases:
         self,
         factor: int,
         named_nodes: Sequence[Sequence[str]],
-        staying: Sequence[Shard],
+        staying: Sequence[Sequence[str]],
         among: Collection[str] | None = None,
         unfit: Collection[str] = (),
     ) -> list[list[str]]:
         """Choose the nodes of new groups. Each has an entry in `named_nodes`, which is empty to leave the choice open.
 
-        They go to the nodes with the fewest of the `staying` shards, and then to those with the fewest databases.
+        They go to the nodes with the fewest other shards, and then to those with the fewest databases.
+        staying: the members of each other shard.
         among: the only nodes that may be chosen. unfit: those that are chosen last, like the unreachable ones.
         """
         replica = self._replica
@@ -95,7 +96,7 @@ class ShardedDatabases:
                 loads[tag] += 1
         candidates = sorted(loads, key=lambda tag: (loads[tag], tag != replica.node_tag))
         away = {*replica.away(), *unfit}
-        topologies: list[Mapping[str, Any]] = [shard.topology for shard in staying]
+        topologies: list[Mapping[str, Any]] = [database_topology.new(nodes, ("", ""), False) for nodes in staying]
         placed = []
         for named in named_nodes:
             members = database_topology.place(0 if named else factor, named, candidates, away, topologies)

@@ -17,6 +17,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.server.base.operations import Operation
 from pynori.server.sharding import status as sharding_status
+from pynori.server.sharding.changes import Change, Plan
 
 PROGRESS_S: Final = 0.5
 RATE: Final = "bytespersecond"
@@ -61,38 +62,42 @@ async def add_shard(request: Request) -> Response:
 
 async def reshard(request: Request) -> Response:
     """Start to divide a database evenly among `shards` new shards. An unsharded database becomes a sharded one."""
-    name = request.named_database()
-    factor = request.number("replicationfactor", 0, 0, 1_000)
-    count = _required_number(request, "shards", limits.DATABASE_SHARDS_MAX, minimum=1)
-    return _followed(request, name, await request.server.sharding.changes.reshard(name, count, _rate(request), factor))
+    return await _begin(request, await _division(request))
 
 
 async def split(request: Request) -> Response:
     """Start to replace the shard `shard` by `parts` new ones, by default two."""
-    name, number = request.named_database(), _shard_number(request, "shard")
-    parts = request.number("parts", 2, 2, limits.DATABASE_SHARDS_MAX)
-    id = await request.server.sharding.changes.split(name, number, parts, _rate(request), f"a split of shard {number}")
-    return _followed(request, name, id)
+    return await _begin(request, await _split(request))
 
 
 async def merge(request: Request) -> Response:
     """Start to replace the shards that the values of `shard` name by one."""
-    name = request.named_database()
-    texts = request.texts("shard")
-    if not all(text.isascii() and text.isdecimal() and len(text) < 10 for text in texts):
-        raise InvalidArgument("each value of 'shard' must be the number of a shard")
-    id = await request.server.sharding.changes.merge(name, [int(text) for text in texts], _rate(request))
-    return _followed(request, name, id)
+    return await _begin(request, await _merge(request))
 
 
 async def move_buckets(request: Request) -> Response:
     """Start to move the buckets from `fromBucket` to `toBucket` to the shard `toShard`, which gets a new number."""
-    name = request.named_database("database")
-    first = _required_number(request, "frombucket", BUCKET_COUNT - 1)
-    last = _required_number(request, "tobucket", BUCKET_COUNT - 1, minimum=first)
-    changes = request.server.sharding.changes
-    id = await changes.move_buckets(name, ((first, last + 1),), _shard_number(request, "toshard"), _rate(request))
-    return _followed(request, name, id)
+    return await _begin(request, await _bucket_move(request))
+
+
+async def preview_division(request: Request) -> Response:
+    """Return the sizes and nodes of the shards that `divide` would make, or why it would be refused."""
+    return await _preview(request, await _division(request))
+
+
+async def preview_split(request: Request) -> Response:
+    """Return the sizes and nodes of the shards that `split` would make, or why it would be refused."""
+    return await _preview(request, await _split(request))
+
+
+async def preview_merge(request: Request) -> Response:
+    """Return the size and nodes of the shard that `merge` would make, or why it would be refused."""
+    return await _preview(request, await _merge(request))
+
+
+async def preview_bucket_move(request: Request) -> Response:
+    """Return the sizes and nodes of the shards that `start` would make, or why it would be refused."""
+    return await _preview(request, await _bucket_move(request))
 
 
 async def cancel(request: Request) -> Response:
@@ -106,6 +111,51 @@ async def set_rate(request: Request) -> Response:
     request.required(RATE)
     await request.server.sharding.changes.set_rate(request.named_database(), _rate(request))
     return Response(204)
+
+
+async def _division(request: Request) -> Change:
+    name = request.named_database()
+    factor = request.number("replicationfactor", 0, 0, 1_000)
+    count = _required_number(request, "shards", limits.DATABASE_SHARDS_MAX, minimum=1)
+    return await request.server.sharding.changes.division(name, count, factor)
+
+
+async def _split(request: Request) -> Change:
+    name = request.named_database()
+    number = _shard_number(request, "shard")
+    parts = request.number("parts", 2, 2, limits.DATABASE_SHARDS_MAX)
+    return await request.server.sharding.changes.split(name, number, parts, f"a split of shard {number}")
+
+
+async def _merge(request: Request) -> Change:
+    name = request.named_database()
+    texts = request.texts("shard")
+    if not all(text.isascii() and text.isdecimal() and len(text) < 10 for text in texts):
+        raise InvalidArgument("each value of 'shard' must be the number of a shard")
+    return await request.server.sharding.changes.merge(name, [int(text) for text in texts])
+
+
+async def _bucket_move(request: Request) -> Change:
+    name = request.named_database("database")
+    first = _required_number(request, "frombucket", BUCKET_COUNT - 1)
+    last = _required_number(request, "tobucket", BUCKET_COUNT - 1, minimum=first)
+    receiver = _shard_number(request, "toshard")
+    return await request.server.sharding.changes.bucket_move(name, ((first, last + 1),), receiver)
+
+
+async def _plan(request: Request, change: Change) -> Plan:
+    nodes = [request.tag_of(node) for node in request.texts("node")]
+    return await request.server.sharding.changes.plan(change, nodes)
+
+
+async def _begin(request: Request, change: Change) -> Response:
+    bytes_per_second = _rate(request)
+    id = await request.server.sharding.changes.begin(await _plan(request, change), bytes_per_second)
+    return _followed(request, change.name, id)
+
+
+async def _preview(request: Request, change: Change) -> Response:
+    return json_response(sharding_status.describe_plan(await _plan(request, change)))
 
 
 def _rate(request: Request) -> int:

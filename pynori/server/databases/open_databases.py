@@ -48,7 +48,8 @@ class OpenDatabases:
         self.is_closing = False  # the server is: nothing is opened any more
         # By lower-case name, from the beginning of an unload to the end of the next load.
         self.unloaded: dict[str, UnloadedDatabase] = {}
-        self.has_room = True  # whether the disk of the data directory takes documents
+        # Measures the space that copies of shards may take. It blocks. None: the data is in memory.
+        self.spare_bytes: Callable[[], int] | None = None
         self.on_open: Callable[[Database], None] = lambda database: None  # called before the first request
         self.on_admit: Callable[[OpenDatabase], None] = lambda opened: None  # the same, with its parts
         self.tenants = Tenants()
@@ -100,6 +101,10 @@ class OpenDatabases:
     def find_for_siblings(self, name: str) -> OpenDatabase:
         """Return the open database as `find` does, but also a retired one, which the other instances may still read."""
         return self._open.get(name.lower()) or self.find(name)
+
+    async def measure_spare_bytes(self) -> int | None:
+        """Return how much of the disk copies of shards may take now, or None on a server that has no disk."""
+        return None if self.spare_bytes is None else await asyncio.to_thread(self.spare_bytes)
 
     def open_databases(self) -> list[OpenDatabase]:
         return list(self._open.values())

@@ -37,6 +37,9 @@ from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 
 RESERVE_NAME = "reserve"
+# Above the watermark, copies of shards leave as much again for the writes of the databases, within these bounds.
+HEADROOM_BYTES_MIN = 32 * limits.MIB
+HEADROOM_BYTES_MAX = 4_096 * limits.MIB
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,6 +63,12 @@ class DiskSpace:
     def refuses(self) -> bool:
         return self.free_bytes < self.refuse_bytes
 
+    @property
+    def spare_bytes(self) -> int:
+        """The space that copies of shards may take."""
+        headroom_bytes = min(max(self.refuse_bytes, HEADROOM_BYTES_MIN), HEADROOM_BYTES_MAX)
+        return max(0, self.free_bytes - self.refuse_bytes - headroom_bytes)
+
 
 class DiskWatch(Service):
     """Looks at the disk of a data directory and tells the databases. Belongs to one event loop."""
@@ -76,6 +85,7 @@ class DiskWatch(Service):
         self._device = directory.stat().st_dev
         self._devices: dict[Path, int] = {}  # of the databases' folders
         databases.on_open = self._opened
+        databases.spare_bytes = lambda: self.measure().spare_bytes
 
     def _opened(self, database: Database) -> None:
         """A database that is loaded for a write must not take it before the next look."""
@@ -188,7 +198,6 @@ class DiskWatch(Service):
         look = functools.partial(self._measure_and_reserve, directories)
         space, apart = await asyncio.get_running_loop().run_in_executor(None, look)
         self.last = space
-        self._databases.has_room = not space.refuses
         reason = _refusal(self._directory, space)
         lost = {instance.database for instance in self._databases.open_databases() if instance.files_lost}
         for database in opened:

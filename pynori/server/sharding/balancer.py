@@ -6,7 +6,7 @@ It changes one thing in a database at a time, and only while all nodes respond a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from datetime import timedelta
 from typing import Final
 
@@ -15,16 +15,17 @@ from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.orchestrator.balancing import SPLIT_SIZE, Balancing, balancing_of, median_bucket, sampled_buckets
-from pynori.orchestrator.resharding import NotReady, Report, report_of
+from pynori.orchestrator.resharding import NotReady, report_of
 from pynori.orchestrator.shards import Shards, together
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.shard_names import describe_group
 from pynori.server.databases import relocation
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.changes import CANCELLED_AT, ShardChanges
-from pynori.server.sharding.room import unfit_nodes
+from pynori.server.sharding.room import estimate_sizes, survey
 
 MEDIAN_CALL: Final = "median bucket"
 ROUND_S: Final = 2.0
@@ -97,11 +98,22 @@ class Balancer:
         topologies = {shard.name: dict(shard.topology) for shard in shard_map.shards}
         for move in relocation.plan_spread(topologies, targets, zones=relocation.zones_of(state)):
             may_move = move.source and not topologies[move.database]["PriorityOrder"]
-            if may_move and not await unfit_nodes(self._shards(shard_map.name).network, [move.target]):
-                log.info("sharding", f"{move.database} moves from {move.source} to {move.target}", db=shard_map.name)
+            if may_move and await self._fits(shard_map, move.database, move.target):
+                text = f"{describe_group(move.database)} moves from {move.source} to {move.target}"
+                log.info("sharding", text, db=shard_map.name)
                 await self._databases.add_instance(move.database, move.target, None, move.source)
                 return True
         return False
+
+    async def _fits(self, shard_map: ShardMap, name: str, node: str) -> bool:
+        """Return whether a node has room for a copy of the shard with this name."""
+        network = self._shards(shard_map.name).network
+        shard = next(shard for shard in shard_map.shards if shard.name == name)
+        room = await survey(network, [node])
+        if room.unfit:
+            return False
+        (size_bytes,) = await estimate_sizes(network, [shard], [shard.buckets])
+        return room.fits(node, size_bytes)
 
     async def _split(self, shard_map: ShardMap, balancing: Balancing, problems: list[Problem]) -> None:
         """Begin to split the largest shard that is above the limit and can be split."""
@@ -114,12 +126,12 @@ class Balancer:
             if report.used_bytes <= balancing.split_size_bytes:
                 return
             try:
-                _check_room(report, reports)
                 if (median := await shards.call(shard, MEDIAN_CALL)) is None:
                     raise NotReady("nearly all of its documents are in one bucket")
                 parts = sharding.cut(shard.buckets, [median])
                 why = f"a split of shard {shard.number}, which is larger than {SPLIT_SIZE}"
-                await self._changes.split(shard_map.name, shard.number, parts, balancing.bytes_per_second, why)
+                change = await self._changes.split(shard_map.name, shard.number, parts, why)
+                await self._changes.begin(await self._changes.plan(change), balancing.bytes_per_second)
             except (NotReady, PynoriError) as error:
                 text = f"{shard.title} is larger than {SPLIT_SIZE}, but cannot be split: {error}"
                 problems.append(Problem(f"shard-size/{shard.name}", text, severity=Severity.HINT))
@@ -132,9 +144,3 @@ def _is_at_rest(group: Shard) -> bool:
     known = group.topology
     is_changing = known["Promotables"] or known["Rehabs"] or database_topology.moves(known)
     return group.state is sharding.State.SERVING and not is_changing and not database_topology.paused(known)
-
-
-def _check_room(report: Report, reports: Sequence[Report]) -> None:
-    """A full disk would refuse the writes of all databases, so a copy must leave as much room as it takes."""
-    if any(other.free_bytes is not None and other.free_bytes < 2 * report.used_bytes for other in reports):
-        raise NotReady("a node has too little free space for the copy")

@@ -131,6 +131,7 @@ _CALLS_OF_INSTANCES: tuple[tuple[str, Handler, Needs], ...] = (
     ("prepare", ShardInstance.serve_prepare, Needs.SERVING),
     ("stand by", ShardInstance.serve_stand_by, Needs.OPEN),
     ("part state", ShardInstance.serve_part_state, Needs.OPEN),
+    ("copy pause", ShardInstance.serve_copy_pause, Needs.OPEN),
     ("apply", ShardInstance.serve_apply, Needs.OPEN),
     ("abort", ShardInstance.serve_abort, Needs.OPEN),
     ("decision", ShardInstance.serve_decision, Needs.OPEN),

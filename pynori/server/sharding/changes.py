@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from pynori import limits
 from pynori.cluster.commands import levels
+from pynori.cluster.commands.sharding import busy_error
 from pynori.cluster.model import database_topology, records, sharding, topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
@@ -26,11 +28,32 @@ from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.rand import Rand, base64_id
 from pynori.server.databases.databases import CreatedDatabase, Databases
 from pynori.server.sharding.definitions import check_loads, check_shardable
-from pynori.server.sharding.room import unfit_nodes
+from pynori.server.sharding.room import NewShard, Room, estimate_sizes, survey
 
 CANCELLED_AT: Final = "MoveCancelledAt"  # in `ShardedDatabase`; the balancer then pauses
 
 Wanted = tuple[Buckets, Sequence[str]]  # the buckets of a new group, and the nodes that a client has named for it
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """A resharding that somebody asks for."""
+
+    name: str
+    sources: Sequence[Shard]
+    wanted: Sequence[Wanted]
+    reason: str
+    replication_factor: int = 0  # 0: the highest of the sources
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A change with the nodes of its new shards. The lists are in the order of `change.wanted`."""
+
+    change: Change
+    members: Sequence[Sequence[str]]
+    sizes: Sequence[int]  # the bytes that each instance is expected to take
+    room: Room
 
 
 class ShardChanges:
@@ -60,7 +83,7 @@ class ShardChanges:
         ids = (base64_id(self._rand), base64_id(self._rand))
         complete = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
         check_shardable(complete)
-        groups = await self._groups(complete, max(replication_factor, *factors, 1), wanted, ())
+        groups = await self._empty_groups(complete, max(replication_factor, *factors, 1), wanted, ())
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index, _ = await self._state.sharded.propose("create", record=complete, groups=numbered)
         await self._until_served(name)
@@ -86,17 +109,17 @@ class ShardChanges:
         record = self._state.records.shared(shard_map.record_name)
         wanted = [(shard_map.lost if replaces_lost else (), nodes)]
         factor = replication_factor or record["Topology"]["ReplicationFactor"]
-        (group,) = await self._groups(record, factor, wanted, shard_map.shards)
+        (group,) = await self._empty_groups(record, factor, wanted, shard_map.shards)
         _, number = await self._state.sharded.propose("add_shard", database=name, group=group)
         shard = self._state.sharded.find(name).numbered(number)
         await self._databases.until_made(shard.name)
         await self._databases.made_elsewhere(shard.name)
         return shard
 
-    # ------------------------------------------------------------ reshardings; each returns its id
+    # ------------------------------------------------------------ reshardings: a change, its plan, its beginning
 
-    async def reshard(self, name: str, shard_count: int, bytes_per_second: int, replication_factor: int = 0) -> int:
-        """Divide all buckets evenly among new shards. An unsharded database is converted."""
+    async def division(self, name: str, shard_count: int, replication_factor: int = 0) -> Change:
+        """Return the change that divides all buckets evenly among new shards. It converts an unsharded database."""
         await self._databases.catch_up(name)
         _check_count(shard_count)
         if (shard_map := self._state.sharded.get(name)) is not None:
@@ -105,31 +128,28 @@ class ShardChanges:
             sources = [self._as_only_shard(name)]
             await check_loads(self._state.records.shared(name), self._databases, self._state.node_tag)
         wanted = [(buckets, ()) for buckets in sharding.divide(ALL_BUCKETS, shard_count)]
-        reason = f"into {shard_count} shards"
-        return await self._begin(name, sources, wanted, bytes_per_second, reason, replication_factor)
+        return Change(name, sources, wanted, f"into {shard_count} shards", replication_factor)
 
-    async def split(
-        self, name: str, number: int, parts: Sequence[Buckets] | int, bytes_per_second: int, why: str
-    ) -> int:
-        """Replace a shard by several, which get these buckets or, for a number, equal parts."""
+    async def split(self, name: str, number: int, parts: Sequence[Buckets] | int, why: str) -> Change:
+        """Return the change that replaces a shard by several, which get these buckets or, for a number, equal parts."""
         source = (await self._map(name)).numbered(number)
         if isinstance(parts, int):
             _check_count(parts)
             parts = sharding.divide(source.buckets, parts)
-        return await self._begin(name, [source], [(buckets, ()) for buckets in parts], bytes_per_second, why)
+        return Change(name, [source], [(buckets, ()) for buckets in parts], why)
 
-    async def merge(self, name: str, numbers: Sequence[int], bytes_per_second: int) -> int:
-        """Replace some shards by one."""
+    async def merge(self, name: str, numbers: Sequence[int]) -> Change:
+        """Return the change that replaces some shards by one."""
         shard_map = await self._map(name)
         sources = [shard_map.numbered(number) for number in dict.fromkeys(numbers)]
         if len(sources) < 2:
             raise InvalidArgument("a merge needs at least two shards")
         wanted = [(sharding.union(source.buckets for source in sources), ())]
         reason = f"a merge of the shards {', '.join(str(source.number) for source in sources)}"
-        return await self._begin(name, sources, wanted, bytes_per_second, reason)
+        return Change(name, sources, wanted, reason)
 
-    async def move_buckets(self, name: str, buckets: Buckets, to_number: int, bytes_per_second: int) -> int:
-        """Give some buckets to a shard. It and those that lose buckets are replaced by new ones on the same nodes."""
+    async def bucket_move(self, name: str, buckets: Buckets, to_number: int) -> Change:
+        """Return the change that gives buckets to a shard. The shards that change keep their nodes."""
         shard_map = await self._map(name)
         receiver = shard_map.numbered(to_number)
         losers = [
@@ -142,7 +162,49 @@ class ShardChanges:
         wanted = [(sharding.difference(shard.buckets, buckets), _nodes_of(shard)) for shard in losers]
         wanted.append((sharding.union([receiver.buckets, buckets]), _nodes_of(receiver)))
         reason = f"a move of the buckets {sharding.describe(buckets)} to shard {to_number}"
-        return await self._begin(name, [*losers, receiver], wanted, bytes_per_second, reason)
+        return Change(name, [*losers, receiver], wanted, reason)
+
+    async def plan(self, change: Change, nodes: Sequence[str] = ()) -> Plan:
+        """Place the new shards where they fit, without changing anything. Raises why the change is not possible.
+
+        nodes: the only ones that may get new shards. By default, any may.
+        """
+        await self.require_upgrade()
+        name = change.name
+        record = self._state.records.shared(change.sources[0].name)
+        if record["Disabled"] or record.get(records.RESTORING_ON):
+            raise OperationFailed(f"database '{name}' is disabled or being restored, so it cannot be resharded")
+        shard_map = self._state.sharded.get(name)
+        if shard_map is not None and shard_map.resharding is not None:
+            raise busy_error(shard_map)
+        replaced = {source.group_id for source in change.sources}
+        staying = [] if shard_map is None else [shard for shard in shard_map.shards if shard.group_id not in replaced]
+        factor = change.replication_factor or max(source.topology["ReplicationFactor"] for source in change.sources)
+        wanted = change.wanted
+        among: Collection[str] | None = None
+        if nodes:
+            among = self._validate_nodes(nodes, factor)
+            wanted = [(buckets, ()) for buckets, _ in wanted]
+        elif records.is_encrypted(record):
+            among = await self._nodes_with_key(name, [*change.sources, *staying])
+        sizes = await estimate_sizes(self._network, change.sources, [buckets for buckets, _ in wanted])
+        members, room = await self._place(name, factor, wanted, staying, sizes, among)
+        return Plan(change, members, sizes, room)
+
+    async def begin(self, plan: Plan, bytes_per_second: int) -> int:
+        """Begin a resharding, and return its id."""
+        change = plan.change
+        record = self._state.records.shared(change.sources[0].name)
+        index, _ = await self._state.sharded.propose(
+            "begin",
+            database=change.name,
+            sources=[source.group_id for source in change.sources],
+            targets=await self._groups(record, [buckets for buckets, _ in change.wanted], plan.members),
+            bytes_per_second=bytes_per_second,
+            at=wire_time(self._clock.now()),
+            reason=change.reason,
+        )
+        return index
 
     async def cancel(self, name: str) -> None:
         """End the resharding or the moves of shards that are under way, and delete what they have copied."""
@@ -171,40 +233,21 @@ class ShardChanges:
 
         await self._state.records.update(shard_map.record_name, change)
 
-    async def _begin(
-        self,
-        name: str,
-        sources: Sequence[Shard],
-        wanted: Sequence[Wanted],
-        bytes_per_second: int,
-        reason: str,
-        replication_factor: int = 0,
-    ) -> int:
-        await self.require_upgrade()
-        record = self._state.records.shared(sources[0].name)
-        if record["Disabled"] or record.get(records.RESTORING_ON):
-            raise OperationFailed(f"database '{name}' is disabled or being restored, so it cannot be resharded")
-        shard_map = self._state.sharded.get(name)
-        staying = [] if shard_map is None else [shard for shard in shard_map.shards if shard not in sources]
-        factor = replication_factor or max(source.topology["ReplicationFactor"] for source in sources)
-        among = await self._nodes_with_key(name, [*sources, *staying]) if records.is_encrypted(record) else None
-        index, _ = await self._state.sharded.propose(
-            "begin",
-            database=name,
-            sources=[source.group_id for source in sources],
-            targets=await self._groups(record, factor, wanted, staying, among),
-            bytes_per_second=bytes_per_second,
-            at=wire_time(self._clock.now()),
-            reason=reason,
-        )
-        return index
-
     # ------------------------------------------------------------ their parts
+
+    def _validate_nodes(self, nodes: Sequence[str], factor: int) -> set[str]:
+        """Return the nodes that an operator has named for new shards. Raises InvalidArgument."""
+        named = set(nodes)
+        if unknown := named - topology.nodes(self._state.topology).keys():
+            raise InvalidArgument(f"node '{min(unknown)}' is not in the cluster, so it cannot hold a shard")
+        if len(named) < factor:
+            raise InvalidArgument(f"the replication factor {factor} needs at least {factor} nodes, got {len(named)}")
+        return named
 
     async def _nodes_with_key(self, name: str, shards: Sequence[Shard]) -> set[str]:
         """Return the nodes for new shards of an encrypted database. Its key goes only where an operator has sent it."""
-        survey = await self._databases.keys.survey(name)
-        keeping = {tag for tag in self._state.sharded.open_nodes(name) if survey.get(tag)}
+        key_survey = await self._databases.keys.survey(name)
+        keeping = {tag for tag in self._state.sharded.open_nodes(name) if key_survey.get(tag)}
         return keeping | {tag for shard in shards for tag in database_topology.instances(shard.topology)}
 
     async def _map(self, name: str) -> ShardMap:
@@ -225,31 +268,55 @@ class ShardChanges:
         if not await self._state.supports(levels.LEVEL):
             raise OperationFailed("sharding needs version 0.3.0 or later on every node, and all of them must respond")
 
-    async def _groups(
+    async def _place(
         self,
-        record: Mapping[str, Any],
+        name: str,
         factor: int,
         wanted: Sequence[Wanted],
         staying: Sequence[Shard],
+        sizes: Sequence[int],
         among: Collection[str] | None = None,
+    ) -> tuple[list[list[str]], Room]:
+        """Choose the nodes of new groups with these sizes in bytes. Also return the room that the nodes have now."""
+        nodes = topology.nodes(self._state.topology)
+        open_nodes = self._state.sharded.open_nodes(name)
+        preferred = among or (open_nodes if len(open_nodes) >= factor else nodes)  # the number of copies comes first
+        tags = {*preferred, *(tag for _, named in wanted for tag in named if tag in nodes)}
+        is_settled = all(named for _, named in wanted) and not any(sizes)
+        room = Room(dict.fromkeys(tags)) if is_settled else await survey(self._network, tags)
+        factor = min(factor, len(tags))
+        others = [database_topology.instances(shard.topology) for shard in staying]
+
+        def choose(position: int, roomy: Sequence[str], placed: Sequence[Sequence[str]]) -> list[str]:
+            _, named = wanted[position]
+            return self._state.sharded.place(factor, [named], [*others, *placed], roomy, room.unfit)[0]
+
+        shards = [
+            NewShard(size_bytes, min(len(named), len(tags)) or factor, named)
+            for (_, named), size_bytes in zip(wanted, sizes, strict=True)
+        ]
+        return room.place(shards, choose), room
+
+    async def _empty_groups(
+        self, record: Mapping[str, Any], factor: int, wanted: Sequence[Wanted], staying: Sequence[Shard]
+    ) -> list[dict[str, Any]]:
+        """Place new groups that get no copy of others, and return them as `_groups` does."""
+        placed, _ = await self._place(record["DatabaseName"], factor, wanted, staying, [0] * len(wanted))
+        return await self._groups(record, [buckets for buckets, _ in wanted], placed)
+
+    async def _groups(
+        self, record: Mapping[str, Any], parts: Sequence[Buckets], placed: Sequence[Sequence[str]]
     ) -> list[dict[str, Any]]:
         """Return new groups as the cluster's commands take them. The nodes of an encrypted database get its key."""
-        nodes = topology.nodes(self._state.topology)
-        open_nodes = self._state.sharded.open_nodes(record["DatabaseName"])
-        preferred = among or (open_nodes if len(open_nodes) >= factor else nodes)  # the number of copies comes first
-        named_nodes = [named for _, named in wanted]
-        tags = {*preferred, *(tag for named in named_nodes for tag in named if tag in nodes)}
-        unfit = () if all(named_nodes) else await unfit_nodes(self._network, sorted(tags))
-        placed = self._state.sharded.place(min(factor, len(tags)), named_nodes, staying, tags, unfit)
         if records.is_encrypted(record):
             database_topology.check_stays(record["Topology"])
             name, keys = sharding.plain_name(record["DatabaseName"]), self._databases.keys
-            survey = await keys.survey(name)
-            holders = [tag for tag, check in survey.items() if check][:1]
-            await keys.supply(name, sorted({*holders, *(tag for members in placed for tag in members)}), survey)
+            key_survey = await keys.survey(name)
+            holders = [tag for tag, check in key_survey.items() if check][:1]
+            await keys.supply(name, sorted({*holders, *(tag for members in placed for tag in members)}), key_survey)
         return [
             {"Buckets": buckets, "Members": members, "Id": base64_id(self._rand)}
-            for (buckets, _), members in zip(wanted, placed, strict=True)
+            for buckets, members in zip(parts, placed, strict=True)
         ]
 
 

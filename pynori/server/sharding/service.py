@@ -63,7 +63,8 @@ class ShardingService(Service):
         self.calls.register(renewals.CALL, renewals.serve, Needs.OPEN)
         self.calls.register(balancer.MEDIAN_CALL, balancer.serve_median)
         self.calls.register_for_node(kept_folders.CALL, partial(kept_folders.serve, databases, state))
-        self.calls.register_for_node(room.CALL, lambda *addressed: databases.has_room)
+        self.calls.register_for_node(room.CALL, partial(room.serve_room, databases))
+        self.calls.register_for_node(room.SIZE_CALL, partial(room.serve_size, databases))
         self.network = ShardNetwork(state, self.calls.serve_here, self.calls.serve_peer)
         self.calls.register_for_node(RELAY_CALL, self.network.serve_relay)
         self.deliveries = subscription_deliveries.Deliveries(state, self.network)
@@ -81,7 +82,7 @@ class ShardingService(Service):
         self._releasing: dict[str, asyncio.Task[None]] = {}  # by the id of the group
         self._retired_at: dict[str, float] = {}  # by the id of the group
         self._past_operations: deque[tuple[str, Operations]] = deque(maxlen=PAST_OPERATIONS_MAX)
-        self.host = databases.shard_host = ShardHost(self.network, rand)
+        self.host = databases.shard_host = ShardHost(self.network, rand, databases.measure_spare_bytes)
         state.listen(self._state_changed)
 
     def shards(self, database: str) -> Shards:

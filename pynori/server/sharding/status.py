@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
+from pynori.errors import PynoriError
 from pynori.orchestrator.resharding import (
     CannotFinish,
     NotReady,
@@ -17,8 +20,8 @@ from pynori.orchestrator.resharding import (
     report_of,
     targets_of,
 )
-from pynori.orchestrator.shards import Shards
-from pynori.server.sharding.changes import shown_topology
+from pynori.orchestrator.shards import Instance, Shards
+from pynori.server.sharding.changes import Plan, shown_topology
 
 REPORT_S_MAX: Final = 3.0
 
@@ -59,6 +62,7 @@ async def _describe_group(shards: Shards, group: Shard) -> dict[str, Any]:
         **{role: group.topology[role] for role in database_topology.ROLES},
         "Moves": database_topology.moves(group.topology),
     }
+    described["CopyPause"] = await _copy_pause(shards, group, list(described["Moves"].values()))
     try:
         report = await _report(shards, group, shards.preferred_node(group))
     except NotReady as error:
@@ -74,6 +78,25 @@ async def _report(shards: Shards, group: Shard, node: str) -> Report:
         raise NotReady(f"{group.title} on node {node} does not respond") from None
 
 
+async def _copy_pause(shards: Shards, group: Shard, nodes: Sequence[str]) -> str | None:
+    """Return why the copy of a group to one of some nodes is paused, or None."""
+    for node in filter(shards.network.is_reachable, nodes):
+        with suppress(TimeoutError, PynoriError):
+            async with asyncio.timeout(REPORT_S_MAX):
+                if pause := await shards.network.send(Instance.of(group, node), "copy pause", ()):
+                    return str(pause)
+    return None
+
+
+async def _check_pauses(shards: Shards, shard_map: ShardMap) -> None:
+    """Raise NotReady if an instance of a target has no room for its copy."""
+    pauses = await asyncio.gather(
+        *(_copy_pause(shards, target, database_topology.instances(target.topology)) for target in shard_map.targets)
+    )
+    if pause := next(filter(None, pauses), None):
+        raise NotReady(pause)
+
+
 async def progress(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
     """Return how many etags of the sources the targets have received, of how many, and what the switch waits for."""
     processed = total = 0
@@ -83,6 +106,7 @@ async def progress(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
             for target in targets_of(shard_map, source):
                 processed += report.fed.get(feed_name(target, target.members[0]), 0)
                 total += report.last_etag
+        await _check_pauses(shards, shard_map)
         async with asyncio.timeout(REPORT_S_MAX):
             await check_nearly_current(shards, shard_map)
         waiting_for = "the switch is next"
@@ -91,6 +115,27 @@ async def progress(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
     except TimeoutError:
         waiting_for = "a node does not respond"
     return {"Processed": processed, "Total": total, "WaitingFor": waiting_for}
+
+
+def describe_plan(plan: Plan) -> dict[str, Any]:
+    """Return the new shards of a resharding that has not begun, and what they would take of each node's room."""
+    shards = list(zip(plan.change.wanted, plan.members, plan.sizes, strict=True))
+    return {
+        "DatabaseName": plan.change.name,
+        "Reason": plan.change.reason,
+        "Sources": [source.number for source in plan.change.sources],
+        "Shards": [
+            {"Buckets": buckets, "Members": members, "SizeInBytes": size} for (buckets, _), members, size in shards
+        ],
+        "Nodes": [
+            {
+                "NodeTag": tag,
+                "NeededBytes": sum(size for _, members, size in shards if tag in members),
+                "SpareBytes": spare_bytes,
+            }
+            for tag, spare_bytes in plan.room.spare_bytes.items()
+        ],
+    }
 
 
 def shown_record(shard_map: ShardMap, record: Record) -> Record:

@@ -164,7 +164,9 @@ def _measure_changes(cluster: Cluster, name: str) -> Iterator[tuple[str, object]
     cluster.wait(0.1)
     written = [record for record in records.values() if record["Etag"] > index]
     yield "a definition of 1 KB", f"{len(msgspec.msgpack.encode(written)):,} bytes rewritten, {cluster.cpu_ms()}"
-    cluster.run(server.sharding.changes.split(name, 0, 2, 0, "a measurement"))
+    changes = server.sharding.changes
+    change = cluster.run(changes.split(name, 0, 2, "a measurement"))
+    cluster.run(changes.begin(cluster.run(changes.plan(change)), 0))
     began = cluster.time.now
     cluster.time.run(began + WAIT_S, lambda: server.state.sharded.find(name).resharding is None)
     yield "a split", f"{cluster.time.now - began:.1f} s, {cluster.cpu_ms()}"
