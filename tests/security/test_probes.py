@@ -22,7 +22,7 @@ def answered_paths(url: str) -> set[str]:
                 client.request(
                     route.method.replace("HEAD", "GET"), route.path.format(db="db", file="index.html", key="k")
                 )
-                found.add(route.path)
+                found.add("OPTIONS /" if route.method == "OPTIONS" else route.path)
             except RequestFailed as error:
                 assert "no handler" in str(error)
     return found
@@ -37,7 +37,7 @@ def test_no_other_route_is_there(certificates: Certificates, details: set[str]) 
             with closing(await listen_for_probes(node.listener, Address("http", "127.0.0.1", 0))) as probes:
                 return await asyncio.to_thread(answered_paths, str(probes.address))
 
-    assert uvloop.run(main()) == {"/health/quick", "/healthz", "/livez", "/readyz"} | details
+    assert uvloop.run(main()) == {"/health/quick", "/healthz", "/livez", "/readyz", "OPTIONS /"} | details
 
 
 def test_the_open_health_has_kinds_and_no_causes(certificates: Certificates) -> None:
