@@ -19,6 +19,8 @@ group at a time:
    lately. Then the leader's link is broken, and clients may well reach the node. Rules 1 to 3 do not take such a node
    to be silent. That holds for as long as the replacement period, or the rehab period if that is longer, since its disk
    may fill meanwhile and nobody learns of it. It does not hold for an instance that had told that it cannot serve.
+   The leader's own failure to reach a node is no evidence against it. So until the rehab period ends, rules 3 and 9
+   also wait for another node to miss it, or for gossip to declare it failed.
 7. When the target of a move has become a Member, the source is retired and deleted as in rule 5, in any group. It is
    called back if the group loses another instance first.
 8. An instance that an operator removes is deleted when one Member has what it had, if the node that was asked has not
@@ -43,7 +45,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 
 from pynori import limits
-from pynori.cluster.membership.swim_types import Liveness
+from pynori.cluster.membership.swim_types import Liveness, Sight
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as groups
 from pynori.cluster.model.database_topology import NO_MENTOR, NOT_OPEN, Topology
@@ -119,11 +121,20 @@ def decide(
 def lives_unheard(node: NodeHealth, now_ms: float, periods: Periods) -> bool:
     """Whether a node lives although the leader does not hear of it, and may be left alone: rule 6."""
     sight = node.sight
-    if sight is None or sight.state is not Liveness.ALIVE or not sight.is_fresh or sight.answered_ms is None:
+    if sight is None or _is_missed_by_others(sight) or not sight.is_fresh or sight.answered_ms is None:
         return False
     # Two reports were due between the last one that came and its sign of life.
     outlived = sight.answered_ms - node.seen_ms > 2 * limits.REPORT_MS
     return outlived and now_ms - node.seen_ms <= max(periods.rehab_ms, periods.replace_ms)
+
+
+def awaits_witness(node: NodeHealth, now_ms: float, periods: Periods) -> bool:
+    """Whether it is too early to tell a silent node from a broken link: rule 6."""
+    return node.sight is not None and not _is_missed_by_others(node.sight) and now_ms - node.seen_ms <= periods.rehab_ms
+
+
+def _is_missed_by_others(sight: Sight) -> bool:
+    return sight.state is Liveness.FAILED or (sight.state is Liveness.SUSPECT and bool(sight.missed_by))
 
 
 def others_say(node: NodeHealth) -> str:
@@ -229,7 +240,9 @@ class _Group:
         """Whether the node's silence does not count: see rule 6."""
         node, instance = self.nodes.get(tag), self.instance(tag)
         has_failed = instance is not None and instance.report.state in (FAILED, FULL)
-        return node is not None and not has_failed and lives_unheard(node, self.now_ms, self.periods)
+        if node is None or has_failed:
+            return False
+        return lives_unheard(node, self.now_ms, self.periods) or awaits_witness(node, self.now_ms, self.periods)
 
     def silence(self, tag: str) -> str:
         """Describe how long a node has been silent, and what other nodes know of it."""
