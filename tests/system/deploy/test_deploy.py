@@ -151,7 +151,11 @@ def test_systemd_accepts_the_unit(tmp_path):
 
 @needs("docker-compose")
 def test_compose_accepts_its_file():
-    subprocess.run(["docker-compose", "--file", DEPLOY / "compose.yaml", "config", "--quiet"], check=True)
+    """Debian 12 has Compose 1, which takes the project's name only as an option."""
+    first, name, rest = (DEPLOY / "compose.yaml").read_text().partition("\nname: pynori\n")
+    assert name
+    options = ["--project-name", "pynori", "--project-directory", DEPLOY, "--file", "-"]
+    subprocess.run(["docker-compose", *options, "config", "--quiet"], input=f"{first}\n{rest}", text=True, check=True)
 
 
 @needs("kube-apiserver", "kubectl", "etcd", "openssl")
