@@ -18,6 +18,7 @@ from pynori.drill.relays import Relays
 from pynori.errors import OperationFailed
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.net.sockets import require_free
+from pynori.runtime.problems import Severity
 from pynori.runtime.scheduling.loop_thread import LoopThread
 
 FAILURES = (RequestFailed, ServerNotReachable)
@@ -176,12 +177,12 @@ class Nodes:
         return str(self.ask(node, "GET", "/cluster/node-info")["NodeTag"])
 
     def unhealthy(self) -> list[str]:
-        """Return a description of each member that does not report itself healthy."""
+        """Return a description of each member that does not report itself healthy. The workloads cause conflicts."""
         states = {node: self.ask(node, "GET", "/health") for node in self.members}
         return [
             f"node {node} stays {state['status']}: {state.get('problems')}"
             for node, state in states.items()
-            if state["status"] != "healthy"
+            if state["status"] != "healthy" and not _has_only_conflicts(state)
         ]
 
     def require_open(self, nodes: Sequence[int]) -> None:
@@ -209,3 +210,8 @@ class Nodes:
             if not remaining or time.monotonic() > until:
                 return remaining
             time.sleep(0.2)
+
+
+def _has_only_conflicts(health: dict[str, Any]) -> bool:
+    keys = {problem["key"] for problem in health["details"] if problem["severity"] != Severity.HINT.value}
+    return keys == {"conflicts"}

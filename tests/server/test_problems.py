@@ -179,7 +179,7 @@ def test_a_member_without_a_majority_expires_nothing(tmp_path: Path) -> None:
 
 
 def test_conflicts_and_a_failing_merge_script(tmp_path: Path) -> None:
-    """Open conflicts are a hint and a metric. The script is a problem until it is replaced."""
+    """Open conflicts are a problem and a metric. The script is a problem until it is replaced."""
 
     async def steps(cluster: Cluster) -> None:
         (node,) = await cluster.of(1)
@@ -189,7 +189,8 @@ def test_conflicts_and_a_failing_merge_script(tmp_path: Path) -> None:
             await node.server.databases.find(name).database.put("u", json.dumps(body).encode())
         other = node.server.databases.find("other").database
         await database(node).apply(other.outgoing(0, "", 10, 10_000).frame, other.id, 1, "")
-        assert told(node)["conflicts"]["database"] == "db" and health.full(node.server)["status"] == "healthy"
+        assert told(node)["conflicts"]["database"] == "db" and health.full(node.server)["status"] == "degraded"
+        assert health.ready(node.server)[0] == 200
         assert 'pynori_conflicts{database="db"} 1.0' in node.server.metrics.render().decode()
 
         async def merge_by(script: str) -> None:

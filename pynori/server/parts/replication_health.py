@@ -10,7 +10,7 @@ from pynori.parts.part import Part, Record
 from pynori.replication.replication import Replication
 from pynori.runtime.clock import Clock
 from pynori.runtime.commands import format_group_command
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.problems import Problem
 
 HAND_OVER_EXPECTED_MS = 60_000  # by then, the command that began a removal has finished it or called it off
 
@@ -98,9 +98,9 @@ class ReplicationHealth(Part):
             return found  # a database that cannot be read reports itself
         if count:
             text = "1 document is" if count == 1 else f"{count:,} documents are"
-            advice = "Save or delete each of them, or configure a rule that resolves conflicts."
+            advice = "Resolve them in the Studio or with `db.resolve_conflict`, or configure a rule that does."
             text += " in conflict: loads get 409, and queries leave them out"
-            found.append(Problem("conflicts", text, advice, severity=Severity.HINT))
+            found.append(Problem("conflicts", text, advice))
         return found
 
 

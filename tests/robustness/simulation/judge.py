@@ -92,7 +92,7 @@ def _unlike_instances(world: World, members: list[Node], name: str) -> Iterator[
             yield f"{name} at {node.name} has not recovered from an old copy"
         # Copies that are missing after the removal of a node wait for an operator.
         errors = [problem for problem in instance.problems() if problem.severity is not Severity.HINT]
-        if left := [problem.text for problem in errors if problem.kind != "copies"]:
+        if left := [problem.text for problem in errors if problem.kind not in ("copies", "conflicts")]:
             yield f"{name} at {node.name} still reports {left}"
         if instance.database.conflict_count and world.plan.rule != "none":
             yield f"{name} at {node.name} has {instance.database.conflict_count} conflicts left"
