@@ -106,7 +106,7 @@ class Link:
             if self._next(math.inf).type == "Confirm":
                 return True
         except (OSError, PynoriError, _Finished) as error:
-            if isinstance(error, SubscriptionInUse | SubscriptionClosed):
+            if isinstance(error, SubscriptionInUse | SubscriptionClosed | Forbidden):
                 raise
         self._disconnect()
         return False
@@ -165,6 +165,8 @@ def _reason_in(message: Message) -> Exception:
     text, data = message.message or message.exception or "", msgspec.json.decode(message.data) or {}
     if data.get("NoDocsLeft"):
         return _Finished()
+    if data.get("IsForbidden"):
+        return Forbidden(text)
     if message.status == "Redirect" or data.get("CanReconnect"):
         return Unavailable(text)
     return ENDS[message.status](text) if message.status in ENDS else error_of_code(message.code, text, {})

@@ -22,7 +22,15 @@ from pynori.api.models import Model
 from pynori.api.queries import over
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.subscription_link import Link, Message
-from pynori.errors import AlreadyExists, InvalidArgument, InvalidQuery, JavaScriptError, PynoriError, SubscriptionInUse
+from pynori.errors import (
+    AlreadyExists,
+    InvalidArgument,
+    InvalidQuery,
+    JavaScriptError,
+    OperationFailed,
+    PynoriError,
+    SubscriptionInUse,
+)
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand, guid
 
@@ -49,6 +57,7 @@ class SubscriptionState(msgspec.Struct, frozen=True):
         workers: The connected workers, each with its `WorkerId`, `ClientUri` and `DocumentsInFlight`.
         held_tombstones: The tombstones that are kept for it.
         last_failure: The last error of its query, with the id of the document.
+        consumers: The tokens and certificates that may consume it. If there are none, every reader may.
     """
 
     name: str = msgspec.field(name="SubscriptionName")
@@ -63,6 +72,7 @@ class SubscriptionState(msgspec.Struct, frozen=True):
     workers: list[dict[str, Any]] = msgspec.field(name="Connections")
     held_tombstones: int = msgspec.field(name="HeldTombstones")
     last_failure: str | None = msgspec.field(name="LastFailure")
+    consumers: list[str] = msgspec.field(name="Consumers", default_factory=list)
 
 
 class _Marks(msgspec.Struct, gc=False):
@@ -301,13 +311,31 @@ def check_unfiltered(database: Connected, name: str) -> None:
         )
 
 
-def define(database: Connected, name: str, query: str, deletions: bool, start: str) -> None:
+def set_consumers(database: Connected, name: str, consumers: list[str] | None) -> None:
+    """Replace the consumers of a subscription, unless they are None. A worker that repeats them changes nothing."""
+    if consumers is None or [state.consumers for state in states(database, name)] == [consumers]:
+        return
+    database.backend.operations.change_subscription("update", {"Name": name, "Consumers": consumers})
+    if consumers and not any(state.consumers for state in states(database, name)):
+        raise OperationFailed(f"the server ignores the consumers of the subscription '{name}'. Upgrade it to 0.4.0.")
+
+
+def list_consumers(consumers: Sequence[str] | None) -> list[str] | None:
+    if isinstance(consumers, str):
+        raise InvalidArgument(f"consumers must be a list of names, got the string '{consumers[:60]}'")
+    return None if consumers is None else list(consumers)
+
+
+def define(
+    database: Connected, name: str, query: str, deletions: bool, start: str, consumers: list[str] | None = None
+) -> None:
     """Create the subscription, or change it and keep its position. Many workers may do so at once."""
     operations = database.backend.operations
     definition = {"Name": name, "Query": query, "IncludeDeletions": deletions}
     if not (known := states(database, name)):
         with contextlib.suppress(AlreadyExists):
-            return operations.change_subscription("create", definition | {"ChangeVector": STARTS.get(start, start)})
+            initial = {"ChangeVector": STARTS.get(start, start), "Consumers": consumers}
+            return operations.change_subscription("create", definition | initial)
     had_rql_filter = known and query.endswith(_TESTED_BY_WORKERS) and not query.startswith(known[0].query)
     if had_rql_filter and known[0].workers:
         raise SubscriptionInUse(

@@ -7,7 +7,7 @@ from typing import Any
 import click
 import msgspec
 
-from pynori.api.subscriptions import STARTS, SubscriptionState
+from pynori.api.subscriptions import STARTS, SubscriptionState, set_consumers
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.place import database_at
@@ -17,6 +17,13 @@ from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 DATABASE = click.argument("database")
 NAME = click.argument("name")
 START_HELP = "`beginning`, `now` or a change vector."
+CONSUMERS = click.option(
+    "--consumer",
+    "consumers",
+    multiple=True,
+    metavar="NAME",
+    help="A token or certificate that may consume it. Repeat it for each one.",
+)
 
 
 @click.group
@@ -44,6 +51,7 @@ def list_all(database: str, as_json: bool) -> None:
     rows = [("NAME", "STATE", "NODE", "WORKERS", "LAG", "ACKNOWLEDGED", "TOMBSTONES", "QUERY"), *map(_row, states)]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     show(*("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows))
+    show(*(f"{state.name}: only for {', '.join(state.consumers)}" for state in states if state.consumers))
     show(*(f"{each.name}: {each.last_failure}" for each in states if each.last_failure))
 
 
@@ -63,11 +71,23 @@ def _row(state: SubscriptionState) -> tuple[str, ...]:
 @click.option("--start", default="beginning", show_default=True, help=f"Where it begins: {START_HELP}")
 @click.option("--deletions", is_flag=True, help="Also deliver deletions.")
 @click.option("--node", help="The node that serves it while that node is available.")
+@CONSUMERS
 @with_tls
-def create(database: str, name: str, query: str, start: str, deletions: bool, node: str | None) -> None:
+def create(
+    database: str, name: str, query: str, start: str, deletions: bool, node: str | None, consumers: tuple[str, ...]
+) -> None:
     """Create the subscription NAME for the documents that QUERY selects."""
     start = STARTS.get(start, start)
-    _change(database, "create", name, Query=query, ChangeVector=start, IncludeDeletions=deletions, MentorNode=node)
+    _change(
+        database,
+        "create",
+        name,
+        Query=query,
+        ChangeVector=start,
+        IncludeDeletions=deletions,
+        MentorNode=node,
+        Consumers=list(consumers) or None,
+    )
     say(f"created {name}")
 
 
@@ -77,10 +97,24 @@ def create(database: str, name: str, query: str, start: str, deletions: bool, no
 @click.option("--query", help="A new query. The position is kept.")
 @click.option("--start", help=f"A new position: {START_HELP}")
 @click.option("--node", help="The node that serves it while that node is available.")
+@CONSUMERS
+@click.option("--any-consumer", is_flag=True, help="Let every reader consume it again.")
 @with_tls
-def update(database: str, name: str, query: str | None, start: str | None, node: str | None) -> None:
+def update(
+    database: str,
+    name: str,
+    query: str | None,
+    start: str | None,
+    node: str | None,
+    consumers: tuple[str, ...],
+    any_consumer: bool,
+) -> None:
     """Change a subscription. Its workers reconnect."""
-    _change(database, "update", name, Query=query, ChangeVector=STARTS.get(start or "", start), MentorNode=node)
+    if consumers and any_consumer:
+        raise click.UsageError("give either --consumer or --any-consumer")
+    start = STARTS.get(start or "", start)
+    named = list(consumers) if consumers or any_consumer else None
+    _change(database, "update", name, Query=query, ChangeVector=start, MentorNode=node, Consumers=named)
 
 
 @command.command()
@@ -128,3 +162,4 @@ def _change(database: str, action: str, name: str, *, dry_run: bool = False, **o
             show_dry_run(f"{action} the subscription '{name}'")
             return
         db.backend.operations.change_subscription(action, {"Name": name, **options})
+        set_consumers(db.connected, name, options.get("Consumers"))  # It notices a server that has ignored them.

@@ -68,7 +68,7 @@ class FolderWorkers(Part):
         async def find(database: str) -> Subscriptions:
             return self.subscriptions
 
-        connection = WorkerConnection(lambda database: None, find)
+        connection = WorkerConnection(lambda database: lambda entry: None, find)
         await asyncio.get_running_loop().connect_accepted_socket(lambda: connection, connected)
         self._connections.add(connection)
         connection.on_lost = partial(self._connections.discard, connection)

@@ -35,6 +35,7 @@ from pynori.runtime import log
 from pynori.runtime.clock import wire_time
 from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.subscriptions.batches import Batch
+from pynori.subscriptions.definitions import Entry
 from pynori.subscriptions.feed import Strategy, Worker
 from pynori.subscriptions.part import Moved, Restarted
 
@@ -87,6 +88,7 @@ class Served(Protocol):
     def database_name(self) -> str: ...
     def now(self) -> datetime: ...
     async def catch_up(self) -> None: ...
+    def entry_of(self, name: str) -> Entry | None: ...
     def join(self, name: str) -> Batches: ...
     def leave(self, feed: Any, worker: Worker) -> None: ...
 
@@ -94,13 +96,17 @@ class Served(Protocol):
 class WorkerConnection(asyncio.Protocol):
     """The connection of one subscription worker.
 
-    `admit` raises Forbidden unless the client may read a database, and `find` returns that database's subscriptions.
+    `admit` raises Forbidden unless the client may read a database. It returns a function that raises Forbidden unless
+    the client may consume a subscription. `find` returns that database's subscriptions.
     """
 
     _transport: asyncio.Transport
     _task: asyncio.Task[None]
+    _check_consumer: Callable[[Entry], None]
 
-    def __init__(self, admit: Callable[[str], None], find: Callable[[str], Awaitable[Served]]) -> None:
+    def __init__(
+        self, admit: Callable[[str], Callable[[Entry], None]], find: Callable[[str], Awaitable[Served]]
+    ) -> None:
         self.on_lost: Callable[[], None] = lambda: None
         self._admit, self._find = admit, find
         self._loop = asyncio.get_running_loop()
@@ -226,7 +232,7 @@ class WorkerConnection(asyncio.Protocol):
             try:
                 if header.operation != "Subscription" or not header.database_name:
                     raise Forbidden(f"this address serves the operation Subscription, got {header.operation[:40]}")
-                self._admit(header.database_name)
+                self._check_consumer = self._admit(header.database_name)
             except PynoriError as error:
                 self._respond("AuthorizationFailed", header.operation_version, error.message)
                 break
@@ -252,26 +258,34 @@ class WorkerConnection(asyncio.Protocol):
             bool(options.close_when_no_docs_left), f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else "local",
             wire_time(subscriptions.now()), self._end, self._probe,
         )  # fmt: skip
+
+        def authorize() -> None:
+            if (entry := subscriptions.entry_of(options.subscription_name)) is not None:
+                self._check_consumer(entry)
+
+        authorize()  # before the worker can take the subscription over from others
         feed = subscriptions.join(options.subscription_name)
         try:
             await feed.admit(worker)
             self._write(ACCEPTED)
             while self._is_open:
-                await self._deliver(feed, worker)
+                await self._deliver(feed, worker, authorize)
         finally:
             subscriptions.leave(feed, worker)
 
-    async def _deliver(self, feed: Batches, worker: Worker) -> None:
+    async def _deliver(self, feed: Batches, worker: Worker, authorize: Callable[[], None]) -> None:
         batch = await feed.next_batch(worker)
         if batch is None:
             raise NothingLeft("the subscription has no documents left")
         if self._transport.get_write_buffer_size() > limits.SUBSCRIPTION_BATCH_SIZE_BYTES:
             raise BadRequest("the worker has acknowledged batches that it has not read")
+        authorize()
         self._has_batch = True
         self._write(batch.text, END_OF_BATCH)
         batch.text = b""
         if msgspec.json.decode(await self._next(), type=Message).type != "Acknowledge":
             raise EOFError
+        authorize()
         await feed.acknowledge(worker)
         self._has_batch = False
         self._write(CONFIRM)
@@ -288,6 +302,9 @@ def _last_message(reason: PynoriError, node_tag: str) -> dict[str, Any]:
     elif isinstance(reason, SubscriptionClosed):
         status = "Closed"
         data = {"CanReconnect": isinstance(reason, Restarted), "NoDocsLeft": isinstance(reason, NothingLeft)}
+    elif isinstance(reason, Forbidden):
+        status = "Closed"  # After an error, RavenDB's clients would connect again.
+        data = {"CanReconnect": False, "NoDocsLeft": False, "IsForbidden": True}
     elif isinstance(reason, _OUTAGES) and not isinstance(reason, DatabaseDoesNotExist | Corrupt):
         status = "Redirect"  # also for a full disk, after which this node recovers or another takes over
         data = {

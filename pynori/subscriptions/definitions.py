@@ -7,7 +7,7 @@ An entry has RavenDB's field names, and those of PROTOCOL.md. It is shared, so n
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from pynori_core.base import EngineError
@@ -17,9 +17,12 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.wire import counts_of
 from pynori.errors import InvalidArgument, SubscriptionDoesNotExist
-from pynori.parts.fields import NUMBER, SWITCH, TEXT, typed
+from pynori.parts.fields import NUMBER, SWITCH, TEXT, TEXTS, typed
 
 Entry = Mapping[str, Any]
+CONSUMERS = "Consumers"  # Entries lack this field until it is set, so that nodes of version 0.3.0 can serve them.
+_CONSUMERS_MAX = 100
+_CONSUMER_LENGTH_MAX = 256
 ARCHIVED = ("ExcludeArchived", "IncludeArchived", "ArchivedOnly")  # in the order of the engine's ArchivedRule
 BEGINNING, NOW, UNCHANGED = "BeginningOfTime", "LastDocument", "DoNotChange"
 DEFAULTS: Entry = {
@@ -27,7 +30,15 @@ DEFAULTS: Entry = {
     "ArchivedDataProcessingBehavior": ARCHIVED[0], "LastBatchAckTime": None, "LastClientConnectionTime": None,
     "Seen": "", "Etags": {},
 }  # fmt: skip
-_SETTINGS = ("Query", "MentorNode", "PinToMentorNode", "Disabled", "IncludeDeletions", "ArchivedDataProcessingBehavior")
+_SETTINGS = (
+    "Query",
+    "MentorNode",
+    "PinToMentorNode",
+    "Disabled",
+    "IncludeDeletions",
+    "ArchivedDataProcessingBehavior",
+    CONSUMERS,
+)
 
 
 class Store(ABC):
@@ -93,6 +104,7 @@ def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
     options = typed(
         given, Name=TEXT, Id=NUMBER, CreateNew=SWITCH, Query=TEXT, ChangeVector=TEXT, MentorNode=TEXT,
         PinToMentorNode=SWITCH, Disabled=SWITCH, IncludeDeletions=SWITCH, ArchivedDataProcessingBehavior=TEXT,
+        Consumers=TEXTS,
     )  # fmt: skip
     options = {field: value for field, value in options.items() if value is not None}
     name = options.get("Name", "")
@@ -107,7 +119,23 @@ def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
         raise InvalidArgument(
             f"'ArchivedDataProcessingBehavior' must be one of {', '.join(ARCHIVED)}, got '{archived[:40]}'"
         )
+    _check_consumers(options.get(CONSUMERS, ()))
     return options
+
+
+def _check_consumers(consumers: Sequence[str]) -> None:
+    if len(consumers) > _CONSUMERS_MAX:
+        raise InvalidArgument(f"'{CONSUMERS}' must have at most {_CONSUMERS_MAX} names, got {len(consumers)}")
+    for consumer in consumers:
+        if not consumer.strip() or len(consumer) > _CONSUMER_LENGTH_MAX or not consumer.isprintable():
+            raise InvalidArgument(
+                f"a consumer must have 1 to {_CONSUMER_LENGTH_MAX} printable characters, got {consumer[:60]!r}"
+            )
+
+
+def consumers_of(entry: Entry) -> list[str]:
+    """Return the names of the tokens and certificates that may consume a subscription; none: every reader may."""
+    return list(entry.get(CONSUMERS, ()))
 
 
 def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any]:
@@ -142,7 +170,7 @@ def imported(state: Mapping[str, Any]) -> dict[str, Any]:
 
 def shown(entry: Entry) -> dict[str, Any]:
     """RavenDB's SubscriptionState, as clients and dumps have it."""
-    return {
+    state = {
         "SubscriptionId": entry["SubscriptionId"],
         "SubscriptionName": entry["SubscriptionName"],
         "Query": entry["Query"],
@@ -155,3 +183,4 @@ def shown(entry: Entry) -> dict[str, Any]:
         "LastClientConnectionTime": entry["LastClientConnectionTime"],
         "ChangeVectorForNextBatchStartingPoint": entry["Seen"] or None,
     }
+    return state | {CONSUMERS: consumers_of(entry)} if consumers_of(entry) else state

@@ -7,7 +7,7 @@ collection has changed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from datetime import datetime
 from functools import partial
@@ -39,11 +39,13 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.subscriptions.batches import STREAM_END, Backlog, Batch, Range, backlog_of, read_batch
 from pynori.subscriptions.criteria import criteria_of
 from pynori.subscriptions.definitions import (
+    CONSUMERS,
     DEFAULTS,
     Entry,
     Position,
     Store,
     checked_options,
+    consumers_of,
     imported,
     missing_subscription,
     settings_in,
@@ -168,6 +170,9 @@ class Subscriptions(Part):
         if self.host.has_majority():
             await self.host.confirm_majority()
 
+    def entry_of(self, name: str) -> Entry | None:
+        return self.store.get(name)
+
     def join(self, name: str) -> Feed:
         """The feed for a new worker, who calls `admit` at once and `leave` at the end. Raises: PynoriError."""
         if self._is_closed:
@@ -245,14 +250,21 @@ class Subscriptions(Part):
         """given: RavenDB's SubscriptionCreationOptions. request: as in Store. Raises: PynoriError."""
         options = checked_options(given)
         entry = {**self._defaults, **await self._settings(options)}
+        if not consumers_of(entry):
+            entry.pop(CONSUMERS, None)
         await self._check(entry, entry)
         named = {"SubscriptionName": options.get("Name", "").strip() and options["Name"]}
         fields = {"entry": entry | named | {"SubscriptionId": options.get("Id", 0)}}
         made: Entry = await self.store.change("create", fields, request)
         return made
 
-    async def update(self, given: Mapping[str, Any], request: str = "") -> tuple[Entry, bool]:
-        """given: RavenDB's SubscriptionUpdateOptions. Also returns whether anything has changed."""
+    async def update(
+        self, given: Mapping[str, Any], request: str = "", authorize: Callable[[Entry], None] = lambda entry: None
+    ) -> tuple[Entry, bool]:
+        """given: RavenDB's SubscriptionUpdateOptions. Also returns whether anything has changed.
+
+        `authorize` raises Forbidden unless the caller may change the present entry.
+        """
         options = checked_options(given)
         name, id = options.get("Name", ""), options.get("Id", 0)
         if not name and not id:
@@ -269,8 +281,11 @@ class Subscriptions(Part):
         settings = await self._settings(options)
         if name.strip() and name.lower() != entry["SubscriptionName"].lower():
             settings["SubscriptionName"] = name
+        if settings.get(CONSUMERS) == consumers_of(entry):
+            del settings[CONSUMERS]
         if all(entry.get(field) == value for field, value in settings.items()):
             return entry, False
+        authorize(entry)
         await self._check({**entry, **settings}, settings)
         return await self._change(entry, settings, request), True
 

@@ -15,6 +15,7 @@ from typing import Any
 from pynori_core.documents import merge_vectors
 
 from pynori import limits
+from pynori.cluster.commands import levels
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import sharding
 from pynori.cluster.model.lineage import entries_of as vector_entries
@@ -28,7 +29,15 @@ RECORD_FIELD = "Subscriptions"  # holds the entries in a backup, and in the conf
 STARTS = "Starts"
 Entry = dict[str, Any]
 # After a change of one of these, what workers have read does not count.
-_VERSIONED = ("SubscriptionName", "Query", "IncludeDeletions", "ArchivedDataProcessingBehavior", "Seen", "Etags")
+_VERSIONED = (
+    "SubscriptionName",
+    "Query",
+    "IncludeDeletions",
+    "ArchivedDataProcessingBehavior",
+    "Seen",
+    "Etags",
+    "Consumers",
+)
 
 
 def key_of(database: str, name: str) -> str:
@@ -76,7 +85,7 @@ def update(view: View, fields: Fields, index: int) -> Entry:
 
 def _needs_new_version(view: View, fields: Fields) -> bool:
     _, entry = _find(view, fields)
-    return any(fields["changes"].get(field, entry[field]) != entry[field] for field in _VERSIONED)
+    return any(fields["changes"][field] != entry.get(field) for field in _VERSIONED if field in fields["changes"])
 
 
 def acknowledge(view: View, fields: Fields, index: int) -> None:
@@ -163,5 +172,7 @@ def _put_new(view: View, fields: Fields, entry: Entry) -> Entry:
         raise AlreadyExists(
             f"the name '{entry['SubscriptionName']}' is already in use in a subscription with different Id"
         )
+    if fields["group"] and "Consumers" in entry:
+        levels.note_level(view, levels.LEVEL_5)  # An older node would serve every reader.
     view.put(TABLE, key, entry)
     return entry

@@ -10,6 +10,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from pynori.http.core.access import Permission
+from pynori.http.core.consumers import ConsumerCheck
 from pynori.http.core.request import Request, Route, one_spelling
 from pynori.http.core.response import Response
 from pynori.http.handlers.workers import find_subscriptions
@@ -24,10 +25,11 @@ _ROUTE = Route("TCP", "subscription worker", lambda request: Response(204), Perm
 def worker_protocol(connection: Connection) -> WorkerConnection:
     listener = connection.listener
 
-    def admit(database: str) -> None:
+    def admit(database: str) -> ConsumerCheck:
         name = one_spelling(database)
         request = Request(listener, connection.caller, _ROUTE.method, _ROUTE.path, "", {}, _ROUTE, name, b"")
         request.require(Permission.READ, "a subscription worker")
         connection.upgraded = request
+        return ConsumerCheck(request)
 
     return WorkerConnection(admit, partial(find_subscriptions, listener.server))

@@ -33,6 +33,7 @@ _SUBSCRIPTION_SETTINGS = (
     "Disabled",
     "IncludeDeletions",
     "ArchivedDataProcessingBehavior",
+    "Consumers",
 )
 
 
@@ -116,7 +117,7 @@ def _subscription(state: ClusterState, database: str, name: str) -> Stored:
             row = Row(
                 subscriptions.TABLE, subscriptions.key_of(database, entry["SubscriptionName"]), _SUBSCRIPTION_SETTINGS
             )
-            return Stored({field: entry[field] for field in _SUBSCRIPTION_SETTINGS}, row)
+            return Stored({field: entry[field] for field in _SUBSCRIPTION_SETTINGS if field in entry}, row)
     return Stored(None)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -9,10 +10,11 @@ from pynori_core.bulk import object_end
 
 from pynori import limits
 from pynori.errors import SubscriptionDoesNotExist
+from pynori.http.core.consumers import require_control
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
-from pynori.subscriptions.definitions import Entry, shown
+from pynori.subscriptions.definitions import CONSUMERS, Entry, shown
 
 TASK_TYPE = "Subscription"
 
@@ -28,26 +30,39 @@ async def update(request: Request) -> Response:
     """Change a subscription, or create it with `CreateNew`. The status is 304 if nothing has changed."""
     subscriptions = request.open_database().subscriptions
     given = request.with_tags(request.json_object(), "MentorNode")
-    entry, is_changed = await subscriptions.update(given, request.raft_request_id())
+    entry, is_changed = await subscriptions.update(given, request.raft_request_id(), partial(require_control, request))
     return _named(request, entry) if is_changed else Response(304)
 
 
 def _named(request: Request, entry: Entry) -> Response:
     request.note(subscription=entry["SubscriptionName"])
+    if CONSUMERS in entry:
+        request.note(consumers=entry[CONSUMERS])
     return json_response({"Name": entry["SubscriptionName"], "RaftCommandIndex": request.server.state.raft_index}, 201)
 
 
 async def delete(request: Request) -> Response:
     """Delete a subscription and disconnect its workers."""
-    await request.open_database().subscriptions.delete(request.required("taskname"))
+    name = request.required("taskname")
+    await _require_control(request, name)
+    await request.open_database().subscriptions.delete(name)
     return Response(204)
 
 
 async def drop(request: Request) -> Response:
     """Disconnect the workers of a subscription, or the one with `workerId`."""
-    subscriptions = request.open_database().subscriptions
-    await subscriptions.drop(_entry(request, "name", "id"), request.text("workerid"))
+    entry = _entry(request, "name", "id")
+    await _require_control(request, entry["SubscriptionName"])
+    await request.open_database().subscriptions.drop(entry, request.text("workerid"))
     return Response(204)
+
+
+async def _require_control(request: Request, name: str) -> None:
+    """Raise Forbidden unless the caller may change a subscription, whose consumers another node may just have set."""
+    subscriptions = request.open_database().subscriptions
+    await subscriptions.catch_up()
+    if (entry := subscriptions.entry_of(name)) is not None:
+        require_control(request, entry)
 
 
 def list_all(request: Request) -> Response:
@@ -132,6 +147,7 @@ def get_task(request: Request) -> Response:
 async def set_task_state(request: Request) -> Response:
     """Enable or disable a subscription."""
     entry = _entry(request, "taskname", "key")
+    await _require_control(request, entry["SubscriptionName"])
     await request.open_database().subscriptions.set_disabled(entry, request.flag("disable", True))
     return _changed(request, entry)
 
@@ -139,6 +155,7 @@ async def set_task_state(request: Request) -> Response:
 async def delete_task(request: Request) -> Response:
     """Delete a subscription by its task id."""
     entry = _entry(request, "taskname", "id")
+    await _require_control(request, entry["SubscriptionName"])
     await request.open_database().subscriptions.delete(entry["SubscriptionName"])
     return _changed(request, entry)
 

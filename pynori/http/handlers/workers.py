@@ -7,6 +7,7 @@ from functools import partial
 
 from pynori import limits
 from pynori.errors import Forbidden, Overloaded
+from pynori.http.core.consumers import ConsumerCheck
 from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Response, Upgrade, field
 from pynori.runtime.net.channel import UPGRADE
@@ -22,7 +23,7 @@ def connect(request: Request) -> Upgrade | Response:
     workers = request.listener.workers
     if workers is None or len(workers) >= limits.CONNECTIONS_MAX:
         raise Overloaded(f"the server has reached CONNECTIONS_MAX ({limits.CONNECTIONS_MAX}) subscription workers")
-    return Upgrade(UPGRADE, _UpgradedWorker(request.server, request.database_name, workers))
+    return Upgrade(UPGRADE, _UpgradedWorker(request, workers))
 
 
 async def find_subscriptions(server: Server, database: str) -> Served:
@@ -42,9 +43,10 @@ async def find_subscriptions(server: Server, database: str) -> Served:
 class _UpgradedWorker(WorkerConnection):
     """A worker that may use only the database for which its request was admitted."""
 
-    def __init__(self, server: Server, database_name: str, workers: set[asyncio.Protocol]) -> None:
-        super().__init__(self._require_own_database, partial(find_subscriptions, server))
-        self._database_name = database_name
+    def __init__(self, request: Request, workers: set[asyncio.Protocol]) -> None:
+        super().__init__(self._require_own_database, partial(find_subscriptions, request.server))
+        self._database_name = request.database_name
+        self._request = request
         self._workers = workers
         self.on_lost = partial(workers.discard, self)
 
@@ -52,6 +54,7 @@ class _UpgradedWorker(WorkerConnection):
         self._workers.add(self)
         super().connection_made(transport)
 
-    def _require_own_database(self, database: str) -> None:
+    def _require_own_database(self, database: str) -> ConsumerCheck:
         if one_spelling(database).lower() != self._database_name.lower():
             raise Forbidden(f"this connection was opened for the database '{self._database_name}'")
+        return ConsumerCheck(self._request)

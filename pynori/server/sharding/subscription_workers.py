@@ -35,7 +35,7 @@ from pynori.server.sharding.commands import Commands
 from pynori.server.sharding.subscription_deliveries import Deliveries
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.subscriptions.batches import Batch
-from pynori.subscriptions.definitions import missing_subscription
+from pynori.subscriptions.definitions import Entry, missing_subscription
 from pynori.subscriptions.feed import Worker
 from pynori.subscriptions.part import Restarted
 
@@ -60,6 +60,13 @@ class ShardedSubscriptions:
         driver = self._state.driver
         if not driver.is_alone and not driver.is_cut_off:
             await driver.read_barrier()
+
+    def entry_of(self, name: str) -> Entry | None:
+        """Return the entry of any shard, since all have the same definition."""
+        shard_map = self._state.sharded.get(self.database_name)
+        if shard_map is None:
+            raise Unavailable(f"database '{self.database_name}' is not sharded any more")
+        return ClusterSubscriptions(self._state, shard_map.record_name).get(name)
 
     def join(self, name: str) -> JoinedFeed:
         return JoinedFeed(self._shards, self._state, self._deliveries, name)
