@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from datetime import datetime
 from typing import Any
 
@@ -17,6 +17,7 @@ from pynori.parts.fields import NAMED_OBJECTS, OBJECT, SWITCH, TEXT, typed
 from pynori.parts.part import Part, Record
 from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.schemas.child import check_schema
 from pynori.schemas.schema import Schema, compile_schema
 
 FIELD = "SchemaValidation"
@@ -27,12 +28,15 @@ _MARKS_RETRY_SECONDS = 5
 
 
 def checked_schemas(given: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the configuration with all its fields, after compiling each schema. Raises InvalidArgument."""
+    """Return the configuration with all its fields, after compiling each schema. Raises InvalidArgument.
+
+    It may block for long, so an event loop makes the first call for a configuration in a thread.
+    """
     is_disabled, definitions = _read(given)
     if len(set(map(key_of, definitions))) < len(definitions):
         raise InvalidArgument("a collection must have one schema; the names of collections are case-insensitive")
     _check_size(definitions)
-    checked = {name: _checked_definition(name, definition) for name, definition in definitions.items()}
+    checked = {name: _checked_definition(name, definition, check_schema) for name, definition in definitions.items()}
     return {"Disabled": is_disabled, VALIDATORS: checked}
 
 
@@ -67,7 +71,7 @@ def enabled_schemas(stored: Any) -> tuple[dict[str, Schema], list[str]]:
         return schemas, failures
     for name, definition in definitions.items():
         try:
-            checked = _checked_definition(name, definition)
+            checked = _checked_definition(name, definition, compile_schema)
             if not checked["Disabled"]:
                 schemas[name] = compile_schema(checked["Schema"])
         except InvalidArgument as error:
@@ -91,7 +95,7 @@ def _check_size(definitions: Mapping[str, Mapping[str, Any]]) -> None:
         )
 
 
-def _checked_definition(name: str, given: Mapping[str, Any]) -> dict[str, Any]:
+def _checked_definition(name: str, given: Mapping[str, Any], check: Callable[[str], object]) -> dict[str, Any]:
     try:
         if not (name.strip() and name.isprintable() and len(name.encode()) <= _NAME_SIZE_BYTES_MAX):
             raise InvalidArgument(f"the name must be printable and have 1 to {_NAME_SIZE_BYTES_MAX} bytes")
@@ -100,7 +104,7 @@ def _checked_definition(name: str, given: Mapping[str, Any]) -> dict[str, Any]:
         definition = typed(given, Schema=TEXT, Disabled=SWITCH, LastModifiedTime=TEXT)
         if not definition.get("Schema"):
             raise InvalidArgument("'Schema' must be a string with a JSON Schema")
-        compile_schema(definition["Schema"])
+        check(definition["Schema"])
         checked = {"Schema": definition["Schema"], "Disabled": bool(definition.get("Disabled"))}
         if modified := definition.get("LastModifiedTime"):
             _check_timestamp(modified)

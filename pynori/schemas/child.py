@@ -14,6 +14,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import IO
 
 import msgspec
@@ -26,6 +27,7 @@ from pynori.schemas.schema import Violation, compile_schema
 _IDLE_SECONDS = 60  # after which a child ends; the parent stops using it at half of that
 _SIZE_FIELD_BYTES = 8
 _OUT_OF_MEMORY_STATUS = 3
+_CHECKED_SCHEMAS_CACHED = 256
 
 
 class SchemaChild:
@@ -104,6 +106,14 @@ class SchemaChild:
         return process.wait()
 
 
+@lru_cache(_CHECKED_SCHEMAS_CACHED)
+def check_schema(text: str) -> None:
+    """Raise InvalidArgument for a wrong schema. The first call for one that is slow to compile waits for a child."""
+    if compile_schema(text).is_slow_to_compile:
+        with contextlib.closing(SchemaChild()) as child:
+            child.validate(text, [])
+
+
 def _failure(status: int) -> Exception:
     """Return the error for a child that has ended. Imports and tasks leave a document out only for LimitExceeded."""
     if status == -signal.SIGALRM:
@@ -137,7 +147,9 @@ def _serve(requests: IO[bytes], responses: IO[bytes], time_ms: int) -> None:
     documents = [_read(requests) for _ in range(count)]
     signal.setitimer(signal.ITIMER_REAL, time_ms / 1_000)
     try:
-        result: object = list(map(compile_schema(text).violations, documents))
+        schema = compile_schema(text)
+        schema.compile()
+        result: object = list(map(schema.violations, documents))
     except InvalidArgument as error:
         result = error.message
     _write(responses, msgspec.msgpack.encode(result))

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-import graphlib
-from collections.abc import Iterator, Sequence
+import math
+from collections.abc import Sequence
 from functools import cached_property, lru_cache, partial
 from itertools import islice
 from typing import Any, NamedTuple
@@ -13,19 +13,18 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import InvalidArgument
+from pynori.schemas.cost import IN_PROCESS_US_MAX, UNBOUNDED, compilation_us, members, validation_cost
 from pynori.schemas.descent import Descent, pointer
 
 METADATA = "@metadata"
 _SCHEMAS_CACHED = 256
 _REASON_LENGTH_MAX = 300
 _ALL_ERRORS_SIZE_BYTES_MAX = 64 * limits.KIB  # the library builds all errors at once, so larger documents get one
+_COMPILATION_US_MAX = 50_000
 _BACKTRACK_STEPS_MAX = 1_000_000
-# The library recurses for each keyword that applies another schema to the same value, and has no bound for that. It
-# overflows a stack of 8 MB at about 50,000 of them.
-_NESTED_KEYWORDS_MAX = 8_000
-_REFERENCES = ("$ref", "$dynamicRef", "$recursiveRef")
-_NESTING_KEYWORDS = (*_REFERENCES, "allOf", "anyOf", "oneOf", "not", "if", "dependentSchemas", "dependencies")
-_DEFINITIONS = ("$defs", "definitions")
+_BRANCHING_KEYWORDS = ("$ref", "$dynamicRef", "$recursiveRef", "anyOf", "oneOf")
+_DESCENT_US_PER_SCHEMA_BYTE = 1
+_DESCENT_VALIDATIONS = 4  # A descent validates the parts of a document again at each level.
 # A schema may be valid as a whole although its parts cannot be taken out, as when it mixes drafts.
 _DESCENT_FAILURES = (InvalidArgument, ValueError, LookupError, TypeError, AttributeError, msgspec.DecodeError)
 
@@ -46,36 +45,74 @@ def describe(violations: Sequence[Violation]) -> list[str]:
     ]
 
 
+class _Compiled(NamedTuple):
+    validator: Any
+    pattern_options: Any
+    backtracks: bool
+
+
 class Schema:
-    """A compiled schema. It is immutable, so any thread may use it. Raises InvalidArgument for a wrong schema."""
+    """A schema, and what it costs. It is immutable, so any thread may use it.
+
+    It is compiled at once, which raises InvalidArgument for a wrong schema, unless it `is_slow_to_compile`.
+    """
 
     def __init__(self, text: str) -> None:
-        import jsonschema_rs
-
         definition = _parse(text)
         self.text = text
-        # Whether a document may cost it unbounded time or stack, so that only a child process may apply it.
-        self.needs_isolation = _nesting_depth(definition) > _NESTED_KEYWORDS_MAX
+        self.is_slow_to_compile = compilation_us(text, definition) > _COMPILATION_US_MAX
         # Whether the library would build errors for many ways to the same value. See descent.py.
-        self._needs_descent = any(name in (*_REFERENCES, "anyOf", "oneOf") for name, _ in _members(definition))
-        self._pattern_options: Any = jsonschema_rs.RegexOptions()
+        self._needs_descent = any(name in _BRANCHING_KEYWORDS for name, _ in members(definition))
+        self._cost = UNBOUNDED
+        if not self.is_slow_to_compile and not self.compile().backtracks:
+            self._cost = validation_cost(definition)
+
+    @property
+    def needs_isolation(self) -> bool:
+        """Whether nothing bounds its time or stack for any document, so that only a child process may apply it."""
+        return math.isinf(self._cost.us_per_byte)
+
+    def compile(self) -> _Compiled:
+        """Return the library's validator, which is made at the first call. Raises InvalidArgument."""
+        return self._compiled
+
+    @cached_property
+    def _compiled(self) -> _Compiled:
+        import jsonschema_rs
+
+        pattern_options: Any = jsonschema_rs.RegexOptions()
         try:
-            self._validator = _compile(text, self._pattern_options)
+            return _Compiled(_compile(self.text, pattern_options), pattern_options, backtracks=False)
         except InvalidArgument:  # that engine takes linear time, and has no lookaround and no backreferences
-            self._pattern_options = jsonschema_rs.FancyRegexOptions(backtrack_limit=_BACKTRACK_STEPS_MAX)
-            self._validator = _compile(text, self._pattern_options)
-            self.needs_isolation = True
+            pattern_options = jsonschema_rs.FancyRegexOptions(backtrack_limit=_BACKTRACK_STEPS_MAX)
+            return _Compiled(_compile(self.text, pattern_options), pattern_options, backtracks=True)
+
+    def duration_us(self, json: bytes) -> float:
+        """Return a bound for the time of `violations`. Above IN_PROCESS_US_MAX, only a child process may call that."""
+        validation_us = self._cost.validation_us(json)
+        if validation_us > IN_PROCESS_US_MAX:
+            return validation_us
+        explanation_us = self._cost.explanation_us(json)
+        if self._needs_descent:
+            explanation_us += _DESCENT_US_PER_SCHEMA_BYTE * len(self.text) + _DESCENT_VALIDATIONS * validation_us
+        if validation_us + explanation_us <= IN_PROCESS_US_MAX:
+            return validation_us  # A batch ends at its first violation, so it needs only one explanation.
+        with contextlib.suppress(ValueError):
+            if self._compiled.validator.is_valid(json):
+                return validation_us
+        return math.inf
 
     def violations(self, json: bytes) -> Sequence[Violation]:
         """Return the first rules that the JSON of a document, without its metadata, breaks. Holds the GIL."""
+        validator = self._compiled.validator
         try:
-            if self._validator.is_valid(json):
+            if validator.is_valid(json):
                 return ()
             if self._needs_descent:
                 return self._descend(json)
             if len(json) > _ALL_ERRORS_SIZE_BYTES_MAX:
-                self._validator.validate(json)
-            return list(map(_violation_of, islice(self._validator.iter_errors(json), limits.SCHEMA_VIOLATIONS_MAX)))
+                validator.validate(json)
+            return list(map(_violation_of, islice(validator.iter_errors(json), limits.SCHEMA_VIOLATIONS_MAX)))
         except ValueError as error:
             if hasattr(error, "instance_path"):
                 return [_violation_of(error)]
@@ -93,7 +130,7 @@ class Schema:
     @cached_property
     def _descent(self) -> Descent | None:
         try:
-            return Descent(self.text, partial(_compile, pattern_options=self._pattern_options))
+            return Descent(self.text, partial(_compile, pattern_options=self._compiled.pattern_options))
         except _DESCENT_FAILURES:
             return None
 
@@ -144,40 +181,3 @@ def _pointer(steps: Sequence[str | int]) -> str:
 
 def _shorten(text: str) -> str:
     return text if len(text) <= _REASON_LENGTH_MAX else f"{text[:_REASON_LENGTH_MAX]}..."
-
-
-def _nesting_depth(definition: dict[str, Any]) -> int:
-    """Return an upper bound for the number of keywords that the library has entered at one time."""
-    count = sum(name in _NESTING_KEYWORDS for name, _ in _members(definition))
-    return count * limits.JSON_DEPTH_MAX if _may_recurse(definition) else count
-
-
-def _may_recurse(definition: dict[str, Any]) -> bool:
-    """Return False only if every reference names a whole top-level definition, and they form no cycle."""
-    parts = {"#": {name: value for name, value in definition.items() if name not in (*_DEFINITIONS, "$id")}}
-    for keyword in _DEFINITIONS:
-        if isinstance(named := definition.get(keyword), dict):
-            parts |= {f"#/{keyword}/{name}": value for name, value in named.items()}
-    targets: dict[str, set[str]] = {}
-    for place, part in parts.items():
-        members = [(name, value) for name, value in _members(part) if isinstance(value, str)]
-        targets[place] = {value for name, value in members if name in _REFERENCES}
-        if not targets[place] <= parts.keys() or any(name == "$id" for name, _ in members):
-            return True
-    try:
-        graphlib.TopologicalSorter(targets).prepare()
-    except graphlib.CycleError:
-        return True
-    return False
-
-
-def _members(value: Any) -> Iterator[tuple[str, Any]]:
-    """Yield the names and values of all objects within a JSON value."""
-    waiting = [value]
-    while waiting:
-        value = waiting.pop()
-        if isinstance(value, dict):
-            yield from value.items()
-            waiting += value.values()
-        elif isinstance(value, list):
-            waiting += value

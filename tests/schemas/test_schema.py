@@ -76,7 +76,7 @@ def test_the_child_outlasts_schemas_that_need_too_much_time_or_stack(monkeypatch
     monkeypatch.setattr(limits, "SCHEMA_TIME_MS_MAX", 1_000)
     recursive = chain(1_000, {"type": "array", "items": {"$ref": "#/$defs/a0"}})
     assert Schema(recursive).needs_isolation
-    assert not Schema(chain(1_000, {"type": "array"})).needs_isolation
+    assert not Schema(chain(40, {"type": "array"})).needs_isolation
     with closing(SchemaChild()) as child:
         with pytest.raises(LimitExceeded):
             child.validate(recursive, [b"[" * 126 + b"1" + b"]" * 126])

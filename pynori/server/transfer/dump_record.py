@@ -106,7 +106,7 @@ class RecordImport:
         if not self._options.is_admin:
             raise InvalidArgument("only a database admin may import it")
         if field in CONFIGURATIONS:
-            configuration = CONFIGURATIONS[field](_typed(field, value, OBJECT))
+            configuration = await asyncio.to_thread(CONFIGURATIONS[field], _typed(field, value, OBJECT))
             await self._put_configuration(field, configuration)
         elif field == SOLVER:
             rules = await asyncio.to_thread(code_checks.checked_solver, _typed(field, value, OBJECT), self._scripts)
