@@ -126,6 +126,8 @@ async def listen(
             server = await loop.create_server(accept, address.host, address.port, backlog=LISTEN_BACKLOG)
             return replace(address, port=int(server.sockets[0].getsockname()[1])), server
         listening = await _bind(address)
+        for bound in listening:
+            bound.setsockopt(socket.IPPROTO_TCP, socket.TCP_DEFER_ACCEPT, handshakes.deferral_s if handshakes else 0)
     except OSError as error:
         raise _cannot_listen(address, error) from error
     bound_address = replace(address, port=int(listening[0].getsockname()[1]))

@@ -24,7 +24,7 @@ NODE_PROTOCOL = "pynori-node/1"  # a caller offers it by ALPN to see the certifi
 _HANDSHAKE = 22  # the first byte of TLS
 # A handshake cannot be told to try again. So it makes room for others only when a busy client would have got further.
 _HELLO_GRACE_S = 3
-_HANDSHAKE_GRACE_S = 10
+_HANDSHAKE_GRACE_S = 15
 
 
 class Handshakes:
@@ -39,6 +39,8 @@ class Handshakes:
         self.choose_context = choose_context
         self.not_tls = not_tls
         self.failed = 0
+        # The kernel keeps a silent connection for so long without an open file, so a slow client need not make room.
+        self.deferral_s = 0 if budget is None else limits.HANDSHAKE_TIMEOUT_MS // 1_000
         self._budget = budget
         self._waiting: dict[Handshake, asyncio.TimerHandle] = {}
 

@@ -89,9 +89,9 @@ def test_probes_pass_when_all_connections_are_busy(server: ServerProcess) -> Non
 
 
 def test_handshakes_beyond_their_limit_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those of clients all succeed, and silent connections make room for them."""
+    """Those of clients all succeed, and those that have stalled make room for them."""
     monkeypatch.setattr(limits, "HANDSHAKES_MAX", 2)
-    monkeypatch.setattr("pynori.runtime.net.tls._HELLO_GRACE_S", 0.5)
+    monkeypatch.setattr("pynori.runtime.net.tls._HANDSHAKE_GRACE_S", 1)
     certificates = Certificates(tmp_path)
     context = certificates.context(certificates.server)
 
@@ -103,7 +103,9 @@ def test_handshakes_beyond_their_limit_wait(tmp_path: Path, monkeypatch: pytest.
     async def main() -> None:
         async with secured_server(certificates) as node:
             port = node.listener.address.port
-            with socket.create_connection(("127.0.0.1", port)), socket.create_connection(("127.0.0.1", port)):
+            with ExitStack() as stack:
+                for first_bytes in (b"", b"", b"\x16", b"\x16"):  # The silent ones take no file.
+                    stack.enter_context(socket.create_connection(("127.0.0.1", port))).sendall(first_bytes)
                 await until(lambda: node.listener.budget.count_sockets() == 2)
                 assert set(await asyncio.gather(*(asyncio.to_thread(probe, port) for _ in range(20)))) == {200}
             assert node.listener.budget.closed_counts["unknown"] >= 2
