@@ -116,7 +116,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("CONNECTION_WAIT_MS", "the wait of a connection for a place", "Raise the limit of open files."),
         Limit(
             "HANDSHAKES_MAX",
-            "TLS handshakes in progress; further connections wait",
+            "TLS handshakes in progress; beyond it, stalled ones are closed",
             "Let clients keep their connections.",
         ),
         Limit("HANDSHAKE_TIMEOUT_MS", "the time for a TLS handshake", "Look for a slow client or network."),

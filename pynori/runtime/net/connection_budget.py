@@ -113,7 +113,7 @@ class ConnectionBudget:
         if is_reserved:
             count += _ACCEPTED_AT_ONCE_MAX + _count_spare_files() // _RESERVED_DIVISOR
         else:
-            count = min(count, limits.HANDSHAKES_MAX - len(self._placeless))
+            count = min(count, limits.CONNECTIONS_MAX - len(self._placeless))
         if count <= 0:
             self._is_queue_blocked = True
             self._review_soon()
@@ -202,12 +202,12 @@ class ConnectionBudget:
         is_stuck = self._is_queue_blocked and self._progress_at < overdue_at - limits.CONNECTION_WAIT_MS / 1_000
         for waiting in list(self._waiting):
             if waiting.began_at < overdue_at or (is_stuck and waiting.first_bytes):
-                self._note_closed("full")
+                self.note_closed("full")
                 waiting.refuse()
 
     def _close_placeless(self) -> None:
         for closable in self._oldest(_CLOSED_PER_REVIEW_MAX, self._placeless.values()):
-            self._note_closed("unknown")
+            self.note_closed("unknown")
             closable.close()
 
     def _close_idle(self, count: int, sources: Iterable[Callable[[], Iterable[Closable]]]) -> int:
@@ -216,7 +216,7 @@ class ConnectionBudget:
             return 0
         oldest = self._oldest(count, (closable for source in sources for closable in source()))
         for closable in oldest:
-            self._note_closed("idle")
+            self.note_closed("idle")
             closable.close()
         return len(oldest)
 
@@ -226,7 +226,8 @@ class ConnectionBudget:
             count, (closable for closable in closables if closable.since <= now), attrgetter("since")
         )
 
-    def _note_closed(self, reason: str) -> None:
+    def note_closed(self, reason: str) -> None:
+        """Count a connection that was closed for lack of room."""
         self.closed_counts[reason] += 1
         if self._loop.time() - self._warned_at > _WARNING_PAUSE_S:
             self._warned_at = self._loop.time()

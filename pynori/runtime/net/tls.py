@@ -8,6 +8,7 @@ protocol hears nothing of a peer that fails before. The transport then knows the
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, cast
@@ -22,9 +23,9 @@ if TYPE_CHECKING:
 
 NODE_PROTOCOL = "pynori-node/1"  # a caller offers it by ALPN to see the certificate that all nodes know
 _HANDSHAKE = 22  # the first byte of TLS
-# A handshake cannot be told to try again. So it makes room for others only when a busy client would have got further.
+# A handshake cannot be told to try again. So one that has begun keeps its file until HANDSHAKE_TIMEOUT_MS.
 _HELLO_GRACE_S = 3
-_HANDSHAKE_GRACE_S = 15
+_STALLED_S = 15  # Beyond HANDSHAKES_MAX, an older handshake gives its memory to a new one.
 
 
 class Handshakes:
@@ -42,13 +43,23 @@ class Handshakes:
         # The kernel keeps a silent connection for so long without an open file, so a slow client need not make room.
         self.deferral_s = 0 if budget is None else limits.HANDSHAKE_TIMEOUT_MS // 1_000
         self._budget = budget
-        self._waiting: dict[Handshake, asyncio.TimerHandle] = {}
+        self._waiting: dict[Handshake, asyncio.TimerHandle] = {}  # the oldest first
 
     def add(self, handshake: Handshake) -> None:
+        self._cut_stalled()
         self.hold(handshake, _HELLO_GRACE_S)
         self._waiting[handshake] = asyncio.get_running_loop().call_later(
             limits.HANDSHAKE_TIMEOUT_MS / 1_000, self._cut, handshake, "it took longer than HANDSHAKE_TIMEOUT_MS"
         )
+
+    def _cut_stalled(self) -> None:
+        if len(self._waiting) < limits.HANDSHAKES_MAX:
+            return
+        oldest = next(iter(self._waiting))
+        if asyncio.get_running_loop().time() - oldest.began_at >= _STALLED_S:
+            self._cut(oldest, "HANDSHAKES_MAX others are in progress")
+            if self._budget is not None:
+                self._budget.note_closed("unknown")
 
     def hold(self, handshake: Handshake, grace_s: float) -> None:
         """Let a handshake keep its open file for so long from now, even if others wait for one."""
@@ -84,6 +95,7 @@ class Handshake(asyncio.Protocol):
 
     def __init__(self, handshakes: Handshakes, accept: Callable[[], asyncio.Protocol]) -> None:
         self.is_turned_away = False
+        self.began_at = asyncio.get_running_loop().time()
         self._handshakes = handshakes
         self._accept = accept
 
@@ -100,7 +112,7 @@ class Handshake(asyncio.Protocol):
         else:
             # ALPN is near the start of a hello, and the context has to be chosen before OpenSSL reads it.
             is_for_node = NODE_PROTOCOL.encode("ascii") in data
-            self._handshakes.hold(self, _HANDSHAKE_GRACE_S)
+            self._handshakes.hold(self, math.inf)
             self.transport.start_tls(self._handshakes.choose_context(is_for_node), data)
 
     def handshake_succeeded(self) -> None:
@@ -122,6 +134,7 @@ class Handshake(asyncio.Protocol):
     def _turn_away(self, response: bytes, cause: str) -> None:
         """The socket stays until the peer has read the response and closes, or the time of a handshake is over."""
         self.is_turned_away = True
+        self._handshakes.hold(self, _HELLO_GRACE_S)
         self._handshakes.note_failure(self, cause)
         self.transport.write(response)
         self.transport.write_eof()

@@ -88,10 +88,8 @@ def test_probes_pass_when_all_connections_are_busy(server: ServerProcess) -> Non
     assert metric(server, "network_connections_turned_away_total") > 0
 
 
-def test_handshakes_beyond_their_limit_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Those of clients all succeed, and those that have stalled make room for them."""
+def test_only_stalled_handshakes_are_cut_beyond_their_limit(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "HANDSHAKES_MAX", 2)
-    monkeypatch.setattr("pynori.runtime.net.tls._HANDSHAKE_GRACE_S", 1)
     certificates = Certificates(tmp_path)
     context = certificates.context(certificates.server)
 
@@ -108,6 +106,9 @@ def test_handshakes_beyond_their_limit_wait(tmp_path: Path, monkeypatch: pytest.
                     stack.enter_context(socket.create_connection(("127.0.0.1", port))).sendall(first_bytes)
                 await until(lambda: node.listener.budget.count_sockets() == 2)
                 assert set(await asyncio.gather(*(asyncio.to_thread(probe, port) for _ in range(20)))) == {200}
-            assert node.listener.budget.closed_counts["unknown"] >= 2
+                assert node.listener.budget.closed_counts["unknown"] == 0
+                monkeypatch.setattr("pynori.runtime.net.tls._STALLED_S", 0)
+                assert await asyncio.to_thread(probe, port) == 200
+                assert node.listener.budget.closed_counts["unknown"] == 1
 
     asyncio.run(main())
