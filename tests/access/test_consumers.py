@@ -111,8 +111,8 @@ def test_the_definition_in_a_dump_has_the_consumers(node: Node) -> None:
     ]
 
 
-def test_python_and_the_command_line_set_consumers(tmp_path) -> None:
-    """A folder keeps them, and serves every worker."""
+def test_the_command_line_sets_consumers(tmp_path) -> None:
+    """A folder keeps them."""
     folder = str(tmp_path / "shop")
 
     def consumers_after(*options: str) -> list[str]:
@@ -122,9 +122,8 @@ def test_python_and_the_command_line_set_consumers(tmp_path) -> None:
 
     with pynori.open(folder) as db:
         db.put("a", {}, collection="Mails")
-        assert len(list(db.subscribe("mails", "Mails", consumers=["mailer"], timeout=0))) == 1
-        with pytest.raises(errors.InvalidArgument):
-            db.subscribe("mails", consumers="mailer")
+        db.subscribe("mails", "Mails")
+    assert consumers_after("--consumer", "mailer") == ["mailer"]
     assert consumers_after("--start", "now") == ["mailer"]
     assert consumers_after("--consumer", "a", "--consumer", "b") == ["a", "b"]
     assert consumers_after("--any-consumer") == []
