@@ -33,6 +33,7 @@ from pynori.errors import (
     from_engine,
 )
 from pynori.indexes.index import Index
+from pynori.parts.schemas import checked_schemas
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.problems import Problem
@@ -156,6 +157,8 @@ class Databases(OpenDatabases):
     async def checked(self, given: dict[str, Any]) -> dict[str, Any]:
         """Return a client's record of a new database as it is to be stored. Raises why it cannot be created."""
         name = check_name(given.get("DatabaseName"))
+        if isinstance(schemas := given.get("SchemaValidation"), dict):
+            await asyncio.to_thread(checked_schemas, schemas)  # A first check may wait for a child process.
         record = {**checked_record(given), **checked_tasks(given)}
         check_versions(self._state, record)
         await require_schema_support(self._state, record.get("SchemaValidation"))
