@@ -11,8 +11,10 @@ from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
+from pynori.cli.shard_option import SHARD
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
+from pynori.runtime.shard_names import describe_group, split_name
 
 VERIFY_WAIT_MS = 24 * 3_600_000  # the server reads all items before it responds
 
@@ -29,6 +31,7 @@ def command() -> None:
     pynori database remove-node crm C                       deletes the copy on that node
     pynori database shard status crm                        shows the shards of a sharded database
     pynori database verify crm                              compares the copies
+    pynori database verify crm --shard 2                    compares those of one shard
     """
 
 
@@ -89,21 +92,25 @@ def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...],
 @click.option("--keep-files", is_flag=True, help="Keep the files. A new database of this name uses them.")
 @YES
 @DRY_RUN
+@SHARD
 def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> None:
-    """Delete database NAME on all nodes."""
+    """Delete database NAME on all nodes, with all of its shards. A single shard that holds buckets is refused."""
     with server_at(url) as client:
+        deleted = _describe_with_shards(client, name)
         if dry_run or (is_at_terminal() and not yes):
             nodes = ", ".join(_nodes_of(client, name))
             files = "keep its files" if keep_files else "its files"
             if dry_run:
                 show_dry_run(
-                    f"delete {name} on node {nodes}, and {files}" if nodes else f"do nothing: there is no {name}"
+                    f"delete {deleted} on node {nodes}, and {files}"
+                    if nodes
+                    else f"do nothing: there is no {describe_group(name)}"
                 )
                 return
             if nodes:
-                confirm(f"This deletes every copy of {name}, on node {nodes}.", name)
+                confirm(f"This deletes every copy of {deleted}, on node {nodes}.", name)
     _delete(url, name, HardDelete=not keep_files)
-    say(f"{name} was deleted")
+    say(f"{deleted} was deleted")
 
 
 @command.command("add-node")
@@ -111,12 +118,13 @@ def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> N
 @click.argument("name")
 @click.argument("node", type=NODE_AS_TAG, required=False)
 @click.option("--mentor", type=NODE_AS_TAG, help="The member that sends the documents to the new node.")
+@SHARD
 def add_node(url: str, name: str, node: str | None, mentor: str | None) -> None:
     """Copy database NAME to NODE, or to the node with the fewest databases."""
     with server_at(url) as client:
         answer = client.call("PUT", with_query("/admin/databases/node", name=name, node=node, mentor=mentor))
     promotables = names_of(answer["Topology"]["Promotables"])
-    say(f"{name} is being copied to {promotables}, which becomes a member when it has all documents")
+    say(f"{describe_group(name)} is being copied to {promotables}, which becomes a member when it has all documents")
 
 
 @command.command("remove-node")
@@ -127,6 +135,7 @@ def add_node(url: str, name: str, node: str | None, mentor: str | None) -> None:
 @click.option("--force", is_flag=True, help="Give up the writes that only NODE has. Another complete copy must stay.")
 @YES
 @DRY_RUN
+@SHARD
 def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, yes: bool, dry_run: bool) -> None:
     """Delete the copy of database NAME on NODE, once another member has all its writes.
 
@@ -135,45 +144,54 @@ def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, y
     with server_at(url) as client:
         if dry_run:
             preview = maintenance.preview_removal(client, name, node, force, keep_files)
-            action = f"delete the database {name}" if preview["DeletesDatabase"] else f"delete {name} on node {node}"
+            action = (
+                f"delete the database {describe_group(name)}"
+                if preview["DeletesDatabase"]
+                else f"delete {describe_group(name)} on node {node}"
+            )
             show_dry_run(action, preview["Losses"])
             return
         nodes = _nodes_of(client, name)
     is_only_copy = nodes == [node]
     if is_only_copy and is_at_terminal() and not yes:
-        confirm(f"Node {node} has the only copy of {name}, so this deletes the database.", name)
+        confirm(f"Node {node} has the only copy of {describe_group(name)}, so this deletes the database.", name)
     _delete(url, name, HardDelete=not keep_files, FromNodes=[node], Force=force, KeepDatabase=not is_only_copy)
     if is_only_copy:
-        say(f"{name} was deleted on {name_of(node)}. That was its only node, so the database is gone")
+        say(f"{describe_group(name)} was deleted on {name_of(node)}. That was its only node, so the database is gone")
     elif node in nodes:
-        say(f"{name} was deleted on {name_of(node)}")
+        say(f"{describe_group(name)} was deleted on {name_of(node)}")
     else:
-        say(f"node {name_of(node)} has no copy of {name}")
+        say(f"node {name_of(node)} has no copy of {describe_group(name)}")
 
 
 @command.command("set-replication-factor")
 @URL
 @click.argument("name")
 @click.argument("factor", type=click.IntRange(1))
+@SHARD
 def set_replication_factor(url: str, name: str, factor: int) -> None:
     """Set how many copies database NAME should have. `pynori cluster spread` makes those that are missing."""
     with server_at(url) as client:
         is_one_group = name.lower() in map(str.lower, maintenance.groups_of(client))  # else the server says why not
         if is_one_group and factor < len(nodes := _nodes_of(client, name)):
-            end(exit_codes.FAILED, f"{name} is on {len(nodes)} nodes. Remove a copy with: pynori database remove-node")
+            end(
+                exit_codes.FAILED,
+                f"{describe_group(name)} is on {len(nodes)} nodes. Remove a copy with: pynori database remove-node",
+            )
         client.call("POST", with_query("/admin/databases/topology/modify", name=name), {"ReplicationFactor": factor})
-    say(f"{name} has the replication factor {factor}")
+    say(f"{describe_group(name)} has the replication factor {factor}")
 
 
 @command.command()
 @URL
 @click.argument("name")
 @click.argument("node", type=NODE_AS_TAG)
+@SHARD
 def promote(url: str, name: str, node: str) -> None:
     """Make NODE a member of database NAME now, even if it lacks documents."""
     with server_at(url) as client:
         client.request("POST", with_query("/admin/databases/promote", name=name, node=node))
-    say(f"{name_of(node)} is a member of {name}")
+    say(f"{name_of(node)} is a member of {describe_group(name)}")
 
 
 @command.command()
@@ -181,12 +199,13 @@ def promote(url: str, name: str, node: str) -> None:
 @click.argument("name")
 @click.argument("order", type=NODE_AS_TAG, nargs=-1, required=True)
 @click.option("--fixed", is_flag=True, help="Restore this order when a node returns after a failure.")
+@SHARD
 def reorder(url: str, name: str, order: tuple[str, ...], fixed: bool) -> None:
     """Set the ORDER in which clients prefer the members of database NAME, such as: B A C."""
     with server_at(url) as client:
         path = with_query("/admin/databases/reorder", name=name)
         client.call("POST", path, {"MembersOrder": list(order), "Fixed": fixed})
-    say(f"{name} is on {names_of(order)}")
+    say(f"{describe_group(name)} is on {names_of(order)}")
 
 
 @command.command()
@@ -200,6 +219,7 @@ def reorder(url: str, name: str, order: tuple[str, ...], fixed: bool) -> None:
 )
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @click.option("--dry-run", is_flag=True, help="With --repair: only list the items that differ.")
+@SHARD
 def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool, dry_run: bool) -> None:
     """Compare the members of database NAME, and list the items that differ.
 
@@ -222,7 +242,7 @@ def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool
         end(exit_codes.PROBLEMS_FOUND, with_names("\n".join(left)))
     counts = ", ".join(f"{count:,} items on {name_of(tag)}" for tag, count in found["Items"].items())
     repaired = f"{len(found['Repaired']):,} items were repaired" if found["Repaired"] else counts
-    say(f"the members of {name} are equal: {repaired}")
+    say(f"the members of {describe_group(name)} are equal: {repaired}")
 
 
 for subcommand in (*maintenance.OF_DATABASE, sharding.command):
@@ -236,7 +256,7 @@ def _difference(difference: dict[str, Any]) -> str:
 
     name = "" if difference["Name"] is None else f" '{difference['Name']}'"
     states = "; ".join(f"{name_of(tag)}: {described(versions)}" for tag, versions in difference["Versions"].items())
-    return f"{difference['Type']} {difference['Id']}{name}  {states}"
+    return f"{difference['Type']} {difference['Id']}{describe_group(name)}  {states}"
 
 
 def _left(found: dict[str, Any], has_repaired: bool) -> list[str]:
@@ -258,10 +278,19 @@ def _left(found: dict[str, Any], has_repaired: bool) -> list[str]:
     return lines + [f"node {tag} was not compared: {reason}" for tag, reason in found["NotCompared"].items()]
 
 
+def _describe_with_shards(client: HttpClient, name: str) -> str:
+    """Return the name of a database for a message, with the number of its shards if it has any."""
+    listed = client.get_json("/databases")["Databases"]
+    count = next((entry.get("ShardCount") for entry in listed if entry["Name"].lower() == name.lower()), None)
+    if not count:
+        return describe_group(name)
+    return f"{name} (the whole database, with {'1 shard' if count == 1 else f'all {count} shards'})"
+
+
 def _nodes_of(client: HttpClient, name: str) -> list[str]:
     """Return the tags of the nodes that hold a database; none if there is no such database."""
     groups = maintenance.groups_of(client).items()
-    own = [group for known, group in groups if name.lower() in (known.lower(), known.lower().partition("$")[0])]
+    own = [group for known, group in groups if name.lower() in (known.lower(), split_name(known.lower())[0])]
     return list(dict.fromkeys(tag for group in own for tag in group["Status"]))
 
 

@@ -18,6 +18,7 @@ from pynori.cli.nodes import name_of
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
+from pynori.runtime.commands import format_command, format_options
 from pynori.runtime.encodings import BYTE_ORDER_MARK, evident_encoding
 
 DATABASE = click.argument("database")
@@ -30,9 +31,9 @@ def command() -> None:
     """Show and change ETL tasks. DATABASE is a URL such as http://127.0.0.1:8080/Shop.
 
     \b
-    pynori etl create $SHOP reports --to postgresql://app@db/reports --collection Orders --script orders.js
-    pynori etl test $SHOP reports orders/1
-    pynori etl list $SHOP
+    pynori etl create "$SHOP" reports --to postgresql://app@db/reports --collection Orders --script orders.js
+    pynori etl test "$SHOP" reports orders/1
+    pynori etl list "$SHOP"
     """
 
 
@@ -86,7 +87,8 @@ def create(
         if remote.call("GET", "/etl/stats", name=name)["Results"]:
             end(exit_codes.CONFLICT, f"an ETL task named '{name}' already exists. Change it with: pynori etl update")
         if known and not connection:
-            end(exit_codes.CONFLICT, f"a connection string '{name}' already exists. Use it with: --connection {name}")
+            option = format_options(connection=name)
+            end(exit_codes.CONFLICT, f"a connection string '{name}' already exists. Use it with: {option}")
         string = known[0] if connection else connection_string(str(url)) | {"Name": name}
         transform = {
             "Name": SCRIPT_NAME,
@@ -109,7 +111,7 @@ def create(
             if not connection:
                 remote.call("DELETE", "/admin/connection-strings", connectionString=name, type=string["Type"])
             raise
-    say(f"created {name}. Watch it with: pynori etl list {database}")
+    say(f"created {name}. Watch it with: {format_command('etl list', database)}")
 
 
 @command.command()

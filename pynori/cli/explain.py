@@ -36,7 +36,7 @@ def command(
 
     \b
     pynori explain "from Orders where Freight > 100"                     only the parsed query
-    pynori explain "from Orders where Freight > $f" -p f=100 --database shop
+    pynori explain 'from Orders where Freight > $f' -p f=100 --database shop
     """
     try:
         tree = parse(query)

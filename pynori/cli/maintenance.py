@@ -14,10 +14,13 @@ from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, say_losses, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, forget_names, name_of, names_of, with_names
 from pynori.cli.server import URL, node_with, server_at
+from pynori.cli.shard_option import SHARD
 from pynori.cli.terminal import end, say, show, show_bytes
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.commands import format_command
 from pynori.runtime.scheduling import threads
+from pynori.runtime.shard_names import describe_group
 
 CALL_WAIT_MS = 3_600_000  # the server changes every database before it responds
 STALL_MS = 45_000  # a copy whose source or target is down for so long is not waited for
@@ -106,9 +109,9 @@ def drain(url: str, tag: str) -> None:
     with server_at(url, CALL_WAIT_MS) as client:
         kept = client.call("POST", with_query("/admin/cluster/drain", nodeTag=tag))["StillServed"]
     if kept:
-        names = ", ".join(kept)
+        names = ", ".join(map(describe_group, kept))
         end(exit_codes.PARTLY_DONE, f"node {name_of(tag)} is drained, but is the only available member of {names}")
-    say(f"node {name_of(tag)} is drained. To end that: pynori cluster undrain {name_of(tag)}")
+    say(f"node {name_of(tag)} is drained. To end that: {format_command('cluster undrain', name_of(tag))}")
 
 
 @click.command()
@@ -125,6 +128,7 @@ def undrain(url: str, tag: str) -> None:
 @URL
 @click.argument("name")
 @click.option("--node", metavar="NODE", type=NODE_AS_TAG, help="Only the links to and from this node.")
+@SHARD
 def pause_replication(url: str, name: str, node: str | None) -> None:
     """Pause the replication of database NAME, between its members and to other databases."""
     _pause(url, name, node, True)
@@ -134,6 +138,7 @@ def pause_replication(url: str, name: str, node: str | None) -> None:
 @URL
 @click.argument("name")
 @click.option("--node", metavar="NODE", type=NODE_AS_TAG, help="Only end the pause of this node.")
+@SHARD
 def resume_replication(url: str, name: str, node: str | None) -> None:
     """Resume the replication of database NAME."""
     _pause(url, name, node, False)
@@ -146,6 +151,7 @@ def resume_replication(url: str, name: str, node: str | None) -> None:
 @click.argument("node", type=NODE_AS_TAG)
 @click.option("--pin", is_flag=True, help="No other node takes over while that one is down.")
 @click.option("--type", "kind", help="The type of the task, such as Backup, if several have the name.")
+@SHARD
 def move_task(url: str, name: str, task: str, node: str, pin: bool, kind: str | None) -> None:
     """Move a backup, replication or ETL TASK, or a subscription, of database NAME to NODE."""
     with server_at(node_with(url, name)) as client:
@@ -158,6 +164,7 @@ def move_task(url: str, name: str, task: str, node: str, pin: bool, kind: str | 
 @URL
 @click.argument("name")
 @NODE
+@SHARD
 def checkpoint(url: str, name: str, node: str | None) -> None:
     """Write the committed changes of database NAME from the journals to the data file now."""
     for tag, address in _instances(url, name, node).items():
@@ -173,6 +180,7 @@ def checkpoint(url: str, name: str, node: str | None) -> None:
 @click.argument("name")
 @click.argument("folder", required=False)
 @NODE
+@SHARD
 def move_journals(url: str, name: str, folder: str | None, node: str | None) -> None:
     """Move the journals of database NAME into FOLDER on each node; without FOLDER, back beside the data file.
 
@@ -197,6 +205,7 @@ def move_journals(url: str, name: str, folder: str | None, node: str | None) -> 
     type=click.IntRange(0),
     help="Megabytes a second for indexing, backups and scrubbing; 0: no limit.",
 )
+@SHARD
 def set_limits(url: str, name: str, priority: str | None, background_mb: int | None) -> None:
     """Set the priority of database NAME or its limit on background I/O, and show its limits."""
     requested = {"Limits.Priority": priority, "Limits.MaxBackgroundMbPerSecond": background_mb}
@@ -216,6 +225,7 @@ def set_limits(url: str, name: str, priority: str | None, background_mb: int | N
 @click.argument("versions", nargs=-1, type=JSON_FILE)
 @click.option("--id", help="Take the versions of this document, which is in conflict, instead of files.")
 @click.option("--tombstone", is_flag=True, help="One more version is a deletion.")
+@SHARD
 def try_merge(
     url: str, name: str, script: Path, versions: tuple[BinaryIO, ...], id: str | None, tombstone: bool
 ) -> None:
@@ -260,6 +270,7 @@ class _Tried(msgspec.Struct, rename="pascal"):
 @click.argument("node", type=NODE_AS_TAG)
 @click.option("--force", is_flag=True, help="Go on even if the instance has writes that no other member has.")
 @DRY_RUN
+@SHARD
 def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
     """Replace the damaged files of database NAME on NODE with a new copy from another member."""
     if dry_run:
@@ -267,8 +278,10 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
             preview = preview_removal(client, name, node, force, keep_files=False)
         if preview["DeletesDatabase"]:
             advice = "Restore a backup, or run pynori salvage."
-            end(exit_codes.FAILED, f"node {name_of(node)} has the only copy of {name}. {advice}")
-        show_dry_run(f"delete the files of {name} on node {node}, and copy them again", preview["Losses"])
+            end(exit_codes.FAILED, f"node {name_of(node)} has the only copy of {describe_group(name)}. {advice}")
+        show_dry_run(
+            f"delete the files of {describe_group(name)} on node {node}, and copy them again", preview["Losses"]
+        )
         return
     (address,) = _instances(url, name, node).values()
     is_reached = _is_reached(address, node)
@@ -279,7 +292,7 @@ def repair(url: str, name: str, node: str, force: bool, dry_run: bool) -> None:
         say_losses(response.get("Losses", ()))
         say(f"the files were deleted, and node {name_of(response['From'])} sends a new copy")
         _end_if_blocked(_wait_for_copies(client, lambda each: each.lower() == name.lower()))
-    say(f"node {name_of(node)} has a new copy of {name}")
+    say(f"node {name_of(node)} has a new copy of {describe_group(name)}")
 
 
 OF_CLUSTER = (replace, spread, drain, undrain)
@@ -299,13 +312,17 @@ def _pause(url: str, name: str, node: str | None, pauses: bool) -> None:
         path = with_query(database_path(name, "/admin/replication/pause"), node=node, value=str(pauses).lower())
         paused = client.call("POST", path)["Paused"]
     nodes = "" if "*" in paused else f" to and from node {names_of(paused)}"
-    say(f"the replication of {name}{nodes} is paused" if paused else f"the replication of {name} is running")
+    say(
+        f"the replication of {describe_group(name)}{nodes} is paused"
+        if paused
+        else f"the replication of {describe_group(name)} is running"
+    )
 
 
 def _show_moves(moves: list[dict[str, Any]]) -> None:
     for move in moves:
         source = f"from {name_of(move['From'])}" if move["From"] else "a new copy"
-        show(f"{move['Database']:24} {source} to {name_of(move['To'])}")
+        show(f"{describe_group(move['Database']):24} {source} to {name_of(move['To'])}")
 
 
 def groups_of(client: HttpClient) -> dict[str, Any]:
@@ -322,7 +339,10 @@ def _instances(url: str, name: str, only: str | None) -> dict[str, str]:
         topology = client.get_json(with_query("/topology", name=name))
     urls = {node["ClusterTag"]: node["Url"] for node in (*topology["Nodes"], *topology["Promotables"])}
     if only is not None and only not in urls:
-        end(exit_codes.NOT_FOUND, f"node '{name_of(only)}' has no instance of {name}; these have one: {names_of(urls)}")
+        end(
+            exit_codes.NOT_FOUND,
+            f"node '{name_of(only)}' has no instance of {describe_group(name)}; these have one: {names_of(urls)}",
+        )
     return urls if only is None else {only: urls[only]}
 
 
@@ -358,7 +378,7 @@ def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> d
             if is_awaited(name)
             and (status["LastStatus"] == "Retired" or any(each["NodeTag"] == tag for each in nodes["Promotables"]))
         ]
-        news = {f"{name} on {text}" for name, text, _ in waiting} - already_shown
+        news = {f"{describe_group(name)} on {text}" for name, text, _ in waiting} - already_shown
         for line in sorted(news):
             say(with_names(line))
         already_shown |= news
@@ -371,7 +391,7 @@ def _wait_for_copies(client: HttpClient, is_awaited: Callable[[str], bool]) -> d
 
 def _end_if_blocked(blocked: dict[str, str]) -> None:
     if blocked:
-        lines = [f"{name} is not done: {with_names(reason)}" for name, reason in blocked.items()]
+        lines = [f"{describe_group(name)} is not done: {with_names(reason)}" for name, reason in blocked.items()]
         end(exit_codes.PARTLY_DONE, "\n".join([*lines, "Remove the cause, and run the command again."]))
 
 

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
+from urllib.parse import urlencode
 
 import click
 
 from pynori import limits
 from pynori.cli import columns, exit_codes
+from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
+from pynori.runtime.commands import format_command
 from pynori.runtime.scheduling import threads
 
 COUNT = click.IntRange(1, limits.DATABASE_SHARDS_MAX)
@@ -20,6 +24,15 @@ MEGABYTES = click.FloatRange(0, 10**6)
 POLL_MS = 200
 RATE = click.option("--rate", type=MEGABYTES, default=0, help="Copy at most so many megabytes per second.")
 NO_WAIT = click.option("--no-wait", is_flag=True, help="Return at once. The cluster goes on by itself in any case.")
+NODES = click.option(
+    "--node", "nodes", type=NODE_AS_TAG, multiple=True, help="A node that may get new shards; repeatable. Default: any."
+)
+PLAN_WAIT_MS = 120_000  # the server measures the shards before it responds
+
+
+def resharding_options(subcommand: Callable[..., None]) -> Callable[..., None]:
+    """Add the options that all reshardings have. They are the keyword arguments of `_reshard`."""
+    return NODES(RATE(NO_WAIT(DRY_RUN(subcommand))))
 
 
 @click.group("shard")
@@ -28,6 +41,7 @@ def command() -> None:
 
     \b
     pynori database shard divide crm 6        makes six shards of it, also if it was not sharded
+    pynori database shard divide crm 6 --dry-run --node B --node C
     pynori database shard status crm
     pynori database shard split crm 2         replaces shard 2 by two new ones
     pynori database shard merge crm 3 4
@@ -53,6 +67,9 @@ def status(url: str, name: str, as_json: bool) -> None:
         show(*columns.table(headings, map(_row, found["Shards"])))
         if (resharding := found["Resharding"]) is not None:
             show(f"resharding, {resharding['Reason']}: {_progress(resharding)}")
+        for shard in found["Shards"]:
+            if shard.get("CopyPause"):
+                show(with_names(f"move of shard {shard['Number']}: {shard['CopyPause']}"))
     errors = [shard["Error"] for shard in found["Shards"] if shard["Error"] and shard["State"] == "Serving"]
     if found["LostBuckets"]:
         errors.append(f"the buckets {_ranges(found['LostBuckets'])} were lost with the last node of their shard")
@@ -65,36 +82,51 @@ def status(url: str, name: str, as_json: bool) -> None:
 @click.argument("name")
 @click.argument("count", type=COUNT)
 @click.option("--replication-factor", type=click.IntRange(1), help="The number of nodes that hold each new shard.")
-@RATE
-@NO_WAIT
-def divide(url: str, name: str, count: int, replication_factor: int | None, rate: float, no_wait: bool) -> None:
+@resharding_options
+def divide(url: str, name: str, count: int, replication_factor: int | None, **options: Any) -> None:
     """Divide database NAME evenly among COUNT new shards. An unsharded database becomes a sharded one."""
-    path = with_query("/admin/resharding/divide", name=name, shards=count, replicationFactor=replication_factor)
-    _reshard(url, name, path, rate, no_wait)
+    _reshard(url, name, "divide", {"shards": count, "replicationFactor": replication_factor}, **options)
 
 
 @command.command()
 @URL
 @click.argument("name")
-@click.argument("shard", type=NUMBER)
+@click.argument("shard", type=NUMBER, required=False)
+@click.option("--shard", "shard_option", type=NUMBER, metavar="N", help="Another way to give SHARD.")
 @click.option("--parts", type=click.IntRange(2), default=2, show_default=True, help="The number of new shards.")
-@RATE
-@NO_WAIT
-def split(url: str, name: str, shard: int, parts: int, rate: float, no_wait: bool) -> None:
+@resharding_options
+def split(url: str, name: str, shard: int | None, shard_option: int | None, parts: int, **options: Any) -> None:
     """Replace SHARD of database NAME by several new shards."""
-    _reshard(url, name, with_query("/admin/resharding/split", name=name, shard=shard, parts=parts), rate, no_wait)
+    numbers = {shard, shard_option} - {None}
+    if len(numbers) != 1:
+        raise click.UsageError("name one shard, with SHARD or --shard")
+    _reshard(url, name, "split", {"shard": numbers.pop(), "parts": parts}, **options)
 
 
 @command.command()
 @URL
 @click.argument("name")
-@click.argument("shards", type=NUMBER, nargs=-1, required=True)
-@RATE
-@NO_WAIT
-def merge(url: str, name: str, shards: tuple[int, ...], rate: float, no_wait: bool) -> None:
+@click.argument("shards", type=NUMBER, nargs=-1)
+@click.option("--shard", "shard_options", type=NUMBER, metavar="N", multiple=True, help="Another way to give SHARDS.")
+@resharding_options
+def merge(url: str, name: str, shards: tuple[int, ...], shard_options: tuple[int, ...], **options: Any) -> None:
     """Replace some SHARDS of database NAME by one new shard."""
-    path = with_query("/admin/resharding/merge", name=name) + "".join(f"&shard={shard}" for shard in shards)
-    _reshard(url, name, path, rate, no_wait)
+    if not shards and not shard_options:
+        raise click.UsageError("name the shards, with SHARDS or --shard")
+    _reshard(url, name, "merge", {"shard": shards + shard_options}, **options)
+
+
+@command.command()
+@URL
+@click.argument("name")
+@click.argument("first", type=NUMBER)
+@click.argument("last", type=NUMBER)
+@click.argument("shard", type=NUMBER)
+@resharding_options
+def move(url: str, name: str, first: int, last: int, shard: int, **options: Any) -> None:
+    """Move the buckets from FIRST to LAST of database NAME to SHARD. The shards that change get new numbers."""
+    parameters = {"database": name, "fromBucket": first, "toBucket": last, "toShard": shard}
+    _reshard(url, name, "start", parameters, **options)
 
 
 @command.command()
@@ -139,19 +171,56 @@ def _bytes(megabytes: float) -> int:
     return max(1, round(megabytes * limits.MIB)) if megabytes else 0
 
 
-def _reshard(url: str, name: str, path: str, megabytes_per_second: float, no_wait: bool) -> None:
-    with server_at(url) as client:
-        started = client.call("POST", f"{path}&bytesPerSecond={_bytes(megabytes_per_second)}")
+def _reshard(
+    url: str,
+    name: str,
+    action: str,
+    parameters: dict[str, Any],
+    *,
+    nodes: tuple[str, ...],
+    rate: float,
+    no_wait: bool,
+    dry_run: bool,
+) -> None:
+    """Begin a resharding and follow it, or show its plan. `action` is the last part of its route."""
+    given = {key: value for key, value in parameters.items() if value is not None}
+    query = urlencode({"name": name, **given, "node": nodes}, doseq=True)
+    with server_at(url, PLAN_WAIT_MS) as client:
+        if dry_run or nodes:  # a server of version 0.3.0 has no preview, and would ignore the nodes
+            plan = client.get_json(f"/admin/resharding/{action}/preview?{query}")
+            if dry_run:
+                _show_plan(plan)
+                return
+        started = client.call("POST", f"/admin/resharding/{action}?{query}&bytesPerSecond={_bytes(rate)}")
         if no_wait:
-            say(f"the resharding has begun. To follow it, run: pynori database shard status {name}")
+            say(f"the resharding has begun. To follow it, run: {format_command('database shard status', name)}")
             return
         try:
             state = _follow(client, started["OperationId"])
         except KeyboardInterrupt:
-            end(exit_codes.INTERRUPTED, f"the resharding goes on. To end it, run: pynori database shard cancel {name}")
+            cancel_command = format_command("database shard cancel", name)
+            end(exit_codes.INTERRUPTED, f"the resharding goes on. To end it, run: {cancel_command}")
     if state["Status"] != "Completed":
         end(exit_codes.FAILED, state["Result"]["Message"])
     say(state["Result"]["Message"])
+
+
+def _show_plan(plan: dict[str, Any]) -> None:
+    shards = [
+        [_ranges(shard["Buckets"]), columns.size(shard["SizeInBytes"]), names_of(shard["Members"])]
+        for shard in plan["Shards"]
+    ]
+    nodes = [
+        [
+            name_of(node["NodeTag"]),
+            columns.size(node["NeededBytes"]),
+            "unknown" if node["SpareBytes"] is None else columns.size(node["SpareBytes"]),
+        ]
+        for node in plan["Nodes"]
+    ]
+    show_dry_run(f"reshard {plan['DatabaseName']}: {plan['Reason']}")
+    show("", *columns.table(("buckets of the new shard", "estimated size", "nodes"), shards))
+    show("", *columns.table(("node", "needs", "has room for"), nodes))
 
 
 def _follow(client: HttpClient, operation_id: int) -> Any:

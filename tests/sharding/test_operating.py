@@ -1,6 +1,7 @@
 """What operators see of a sharded database, and the commands with which they change it."""
 
 import json
+import re
 import subprocess
 import sys
 
@@ -9,6 +10,7 @@ import pytest
 import pynori
 from pynori.errors import ShardUnavailable
 from tests.sharding.databases import Db, Refused, running_cluster
+from tests.waiting import wait_until
 
 
 def command(node, *words):
@@ -36,6 +38,33 @@ def test_the_commands_create_show_split_and_delete(cluster):
     assert code and "has no shard 0. Its shards are 1, 2, 3." in output
     assert command(node, "delete", "crm", "--yes")[0] == 0
     assert "crm" not in command(node, "list")[1]
+
+
+def test_the_advice_of_health_about_a_shard_can_be_pasted_into_a_shell(cluster, db):
+    node = cluster.nodes[1]
+    assert command(node, "pause-replication", db.name, "--shard", 1) == (
+        0,
+        f"the replication of shard 1 of {db.name} is paused\n",
+    )
+
+    def advice():
+        return re.search(
+            r'Run: pynori (database resume[^"]*)', db.through(node).server.send("GET", "/health").body.decode()
+        )
+
+    wait_until(advice)
+    pasted = f"{sys.executable} -m pynori {advice()[1]} --url {node.url}"
+    done = subprocess.run(["sh", "-c", pasted], capture_output=True, text=True, check=True)
+    assert done.stdout + done.stderr == f"the replication of shard 1 of {db.name} is running\n"
+
+
+def test_a_deletion_tells_how_many_shards_it_takes_and_refuses_a_single_one(cluster):
+    node = cluster.nodes[0]
+    name = cluster.create(3).name
+    assert "add --shard N" in command(node, "verify", name)[1]
+    assert command(node, "verify", f"{name}$0")[0] == 0
+    assert command(node, "delete", name, "--shard", 2)[0] != 0
+    assert command(node, "delete", name) == (0, f"{name} (the whole database, with all 3 shards) was deleted\n")
 
 
 def test_a_server_can_shard_every_new_database(tmp_path):
