@@ -104,6 +104,19 @@ def test_a_certificate_is_checked_in_ravendbs_protocol(node: Node) -> None:
     assert status_for(node.user(credential=node.certificates.client("mailer"), plain="Read"))["Status"] == "Accepted"
 
 
+def test_consumers_need_every_node_upgraded(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An older node would serve every reader. Subscriptions without consumers work beside it."""
+
+    async def supports(level: int) -> bool:
+        return level < LEVEL_5
+
+    monkeypatch.setattr(node.server.state, "supports", supports)
+    monkeypatch.setattr(node.server.state, "nodes_below", lambda level: ["B"] if level >= LEVEL_5 else [])
+    create(node, "plain", "open")
+    response = node.root.send("POST", "/databases/plain/subscriptions/update", {"Name": "open", "Consumers": ["a"]})
+    assert b"Upgrade node B first" in response.read()
+
+
 def test_the_definition_in_a_dump_has_the_consumers(node: Node) -> None:
     create(node, "plain", "dumped", "mailer")
     assert imported(node.root.call("GET", "/databases/plain/subscriptions/state?name=dumped"))["Consumers"] == [
