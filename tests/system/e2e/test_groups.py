@@ -15,7 +15,8 @@ from ravendb import DocumentStore
 from tests.servers import ROOT, RestartableServer, stop_all
 from tests.waiting import wait_until
 
-PERIODS = ("--rotate-after", "2", "--rehab-after", "5", "--replace-after", "100")
+# Gossip takes up to 5 seconds to confirm a silence, and a rotation is to come before the demotion.
+PERIODS = ("--rotate-after", "2", "--rehab-after", "7", "--replace-after", "100")
 
 
 @pytest.fixture
