@@ -7,6 +7,7 @@ error for any other id. Code that may need such a document reads it through one 
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
@@ -69,8 +70,8 @@ class Neighbours(Protocol):
     async def wait_for_locks(self, batch: Batch) -> None:
         """Return when no batch over several shards has locked a document of this batch."""
 
-    async def admit_replicated(self, size_bytes: int) -> None:
-        """Raise DiskFull if this instance is being filled, and its disk has no room for so many bytes of the copy."""
+    def claim_room(self, size_bytes: int) -> AbstractAsyncContextManager[bool]:
+        """Return a context in which to write so many replicated bytes. It gives False if they have to wait for room."""
 
     async def wait_for_parts(self, timestamp: int, id: str | None = None) -> None:
         """Return when this shard has its parts of the running batches that may be dated up to `timestamp`, in ticks.

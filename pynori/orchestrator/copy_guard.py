@@ -2,26 +2,36 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from typing import Final
 
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.sharding import Shard, State
-from pynori.errors import DiskFull
 from pynori.runtime.commands import format_command
 from pynori.runtime.problems import Problem
 
-# Returns the bytes that copies may still take on this node, or None if it has no disk.
-MeasureSpareBytes = Callable[[], Awaitable[int | None]]
+# A batch takes a multiple of its size: it goes to the journal, the data file and the indexes, which grow in steps.
+WRITE_AMPLIFICATION: Final = 4
+
+
+@dataclass(slots=True)
+class CopySpace:
+    """The disk space that all copies on one node share."""
+
+    measure_spare_bytes: Callable[[], Awaitable[int | None]]  # gives None if the node has no disk
+    claimed_bytes: int = 0  # by the batches that are being written, which a measurement does not show yet
 
 
 class CopyGuard:
     """Watches one instance while a resharding or a move fills it. Belongs to its event loop."""
 
-    def __init__(self, shard: Shard, node: str, measure_spare_bytes: MeasureSpareBytes) -> None:
+    def __init__(self, shard: Shard, node: str, space: CopySpace) -> None:
         self.pause: str | None = None  # why the instance takes no more
         self._database_name = sharding.plain_name(shard.name)
         self._node = node
-        self._measure_spare_bytes = measure_spare_bytes
+        self._space = space
         self._is_copy = False
 
     def follow(self, shard: Shard) -> None:
@@ -31,15 +41,23 @@ class CopyGuard:
         if not self._is_copy:
             self.pause = None
 
-    async def admit(self, size_bytes: int) -> None:
-        """Raise DiskFull if the copy has no room for so many bytes. Its sender then tries again until it has."""
+    @asynccontextmanager
+    async def claim_room(self, size_bytes: int) -> AsyncIterator[bool]:
+        """Yield whether a batch of this size may be written, and keep its space from other copies meanwhile."""
         if not self._is_copy:
+            yield True
             return
-        spare_bytes = await self._measure_spare_bytes()
-        self.pause = None
-        if self._is_copy and spare_bytes is not None and spare_bytes <= size_bytes:
-            self.pause = f"the copy is paused, because the databases on node {self._node} need the rest of its disk"
-            raise DiskFull(self.pause)
+        claim_bytes = size_bytes * WRITE_AMPLIFICATION
+        self._space.claimed_bytes += claim_bytes
+        try:
+            needed_bytes = self._space.claimed_bytes  # read first, because a claim may end during the measurement
+            spare_bytes = await self._space.measure_spare_bytes()
+            self.pause = None
+            if self._is_copy and spare_bytes is not None and spare_bytes < needed_bytes:
+                self.pause = f"the copy is paused, because the databases on node {self._node} need the rest of its disk"
+            yield self.pause is None
+        finally:
+            self._space.claimed_bytes -= claim_bytes
 
     def problems(self) -> list[Problem]:
         if self.pause is None:

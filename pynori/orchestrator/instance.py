@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import AbstractAsyncContextManager, closing, suppress
 from functools import partial
 from typing import Any, Final, TypeVar
 
@@ -274,8 +274,8 @@ class ShardInstance:
         await self.copies.wait_for_earlier(timestamp, id, deadline)
         await self._locks.wait_for_earlier(timestamp, id, deadline)
 
-    async def admit_replicated(self, size_bytes: int) -> None:
-        await self._copy_guard.admit(size_bytes)
+    def claim_room(self, size_bytes: int) -> AbstractAsyncContextManager[bool]:
+        return self._copy_guard.claim_room(size_bytes)
 
     def _lock_deadline(self) -> float:
         return self._loop.time() + limits.SHARD_LOCK_WAIT_MS_MAX / 1_000

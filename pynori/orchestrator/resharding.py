@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgspec
 
+from pynori.cluster.model import database_topology
 from pynori.cluster.model.lineage import common_vector, entries_of
 from pynori.cluster.model.sharding import ORIGINAL, Shard, ShardMap, State
 from pynori.errors import PynoriError, WrongShard
@@ -25,6 +26,7 @@ LOOK_S: Final = 0.2  # between two looks at the copy
 FENCE_LOOK_S: Final = 0.005
 MEMBERS_WAIT_S: Final = 0.5  # by which the members of a target may lag before a fence
 INDEX_WAIT_S: Final = 1.0  # within which the targets' indexes must catch up, before a fence is tried
+PAUSE_RESPONSE_S_MAX: Final = 2.0  # for which an instance is asked whether its copy is paused
 RETRY_S_MAX: Final = 60.0  # between two fences
 NEARLY_CURRENT_ETAGS: Final = 2_000  # that a link may be behind when the fence begins
 VECTOR_ENTRIES_MAX: Final = 200  # that a target inherits; the rest of the engine's 255 are for its own instances
@@ -79,9 +81,22 @@ async def report_of(shards: Shards, group: Shard, node: str) -> Report:
         raise NotReady(f"{group.title} on node {node} is unavailable: {error.message}") from error
 
 
+async def copy_pause(shards: Shards, group: Shard, nodes: Sequence[str]) -> str | None:
+    """Return why the copy of a group to one of some nodes is paused, or None."""
+    for node in filter(shards.network.is_reachable, nodes):
+        with suppress(TimeoutError, PynoriError):
+            async with asyncio.timeout(PAUSE_RESPONSE_S_MAX):
+                if pause := await shards.network.send(Instance.of(group, node), "copy pause", ()):
+                    return str(pause)
+    return None
+
+
 async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
     """Raise NotReady unless a fence would probably be short, and the targets have the indexes that work now."""
     await _check_copies(shards, shard_map)
+    pauses = (copy_pause(shards, target, database_topology.instances(target.topology)) for target in shard_map.targets)
+    if pause := next(filter(None, await together(pauses)), None):
+        raise NotReady(pause)
     failed_indexes: set[str] = set()
     for source in shard_map.sources:
         if silent := [node for node in source.members if not shards.network.is_reachable(node)]:

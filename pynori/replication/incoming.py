@@ -7,7 +7,8 @@ that cannot be applied ends the link with the reason, and no later one is applie
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import replace
 from datetime import datetime
 from typing import Any
@@ -15,7 +16,7 @@ from typing import Any
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.receipts import add_arrived
-from pynori.errors import InvalidArgument, PynoriError
+from pynori.errors import DiskFull, InvalidArgument, PynoriError
 from pynori.replication import messages
 from pynori.replication.contents import ContentReceiver
 from pynori.replication.lineage import start_position
@@ -117,12 +118,23 @@ class IncomingLink:
         if self._task is None:
             self._on_end(self)
 
-    async def _check_size(self, size_bytes: int) -> None:
+    def _check_size(self) -> None:
         """Another database waits at this one's limit. Another instance must not: its deletions would wait too."""
         if self._is_external and "successor" not in self.hello:
             self._database.check_size()
-        if self._database.neighbours is not None:
-            await self._database.neighbours.admit_replicated(size_bytes)
+
+    @asynccontextmanager
+    async def _room_for(self, size_bytes: int) -> AsyncIterator[None]:
+        """Wait until so many bytes may be written. Only the copy that fills a shard ever waits. Raises DiskFull."""
+        while (neighbours := self._database.neighbours) is not None:
+            async with neighbours.claim_room(size_bytes) as has_room:
+                if has_room:
+                    yield
+                    return
+            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
+            if self._is_lost:
+                raise DiskFull("the link has ended while it waited for disk space")
+        yield
 
     async def _run(self) -> None:
         try:
@@ -130,8 +142,9 @@ class IncomingLink:
                 self._came.clear()
                 await self._apply_all()
                 if self._asked is not None and not self._is_lost:
-                    await self._check_size(len(self._asked[1]))
-                    self.channel.send(messages.WANTED, await self._contents.answer(*self._asked))
+                    self._check_size()
+                    async with self._room_for(len(self._asked[1])):
+                        self.channel.send(messages.WANTED, await self._contents.answer(*self._asked))
                     self._asked = None
                 await self._came.wait()
         except PynoriError as error:
@@ -152,14 +165,15 @@ class IncomingLink:
         while (batch := receiver.next()) is not None and not self._is_lost:
             self._contents.check_complete()
             if batch.items:
-                await self._check_size(len(batch.items))
+                self._check_size()
             words = (batch.items, self.source, batch.position, batch.vector)
             if len(batch.items) > limits.REPLICATION_INLINE_SIZE_BYTES:
                 made = await asyncio.get_running_loop().run_in_executor(None, database.frame_batch, *words)
             else:
                 made = database.frame_batch(*words)
             add_arrived(made, batch.receipts)
-            applied = await database.apply_batch(made)
+            async with self._room_for(len(batch.items)):
+                applied = await database.apply_batch(made)
             self._contents.release()
             receiver.done()
             self.batches += 1

@@ -274,8 +274,8 @@ class Databases(OpenDatabases):
             if not set(records.instances(name)) <= set(nodes):
                 return False
             if keeps_database or sharding.is_shard(records.shared(name)):
-                nodes = ", ".join(records.instances(name))
-                raise OperationFailed(f"node {nodes} has the only copy of {describe_group(name)}")
+                holders = ", ".join(records.instances(name))
+                raise OperationFailed(f"node {holders} has the only copy of {describe_group(name)}")
             with contextlib.suppress(RaftConcurrency):
                 await self._delete(name, hard, records.shared(name)["Topology"]["Stamp"]["Index"])
                 return True

@@ -19,7 +19,7 @@ from pynori.documents.database import Database
 from pynori.documents.kinds import BUCKETS_NOTE, note_command
 from pynori.errors import DatabaseLoadFailure, PynoriError
 from pynori.limits import MIB
-from pynori.orchestrator.copy_guard import CopyGuard, MeasureSpareBytes
+from pynori.orchestrator.copy_guard import CopyGuard, CopySpace
 from pynori.orchestrator.instance import ShardInstance
 from pynori.orchestrator.shards import Network, Shards
 from pynori.parts.part import Part
@@ -43,7 +43,7 @@ class ShardHost:
 
     network: Network
     rand: Rand
-    measure_spare_bytes: MeasureSpareBytes
+    copy_space: CopySpace
     # Each hears of the operations of all databases, with the name of their group.
     operation_watchers: set[Callable[[str, Operation], None]] = field(default_factory=set)
 
@@ -102,7 +102,7 @@ class DatabaseShard(Part):
     def _attach(self, shard: Shard) -> None:
         assert self._host is not None, "a server gives all of its databases a host"
         shards = Shards(self._host.network, sharding.plain_name(shard.name))
-        guard = CopyGuard(shard, self._state.node_tag, self._host.measure_spare_bytes)
+        guard = CopyGuard(shard, self._state.node_tag, self._host.copy_space)
         self.instance = self._database.neighbours = ShardInstance(self._database, shard, shards, self._host.rand, guard)
         self._looking = self._tasks.start(f"batches of {shard.name}", self._look(self.instance))
 

@@ -2,7 +2,7 @@
 
 Each node says how many bytes copies may still take there (`DiskSpace.spare_bytes`). That leaves the databases room for
 their own writes. Every resharding and every automatic move is planned against these numbers. A plan rests on
-estimates, so the instance that receives a copy checks the same number again for each batch (`server/parts/shard.py`).
+estimates, so the instance that receives a copy checks the same number for each batch (`orchestrator/copy_guard.py`).
 """
 
 from __future__ import annotations
@@ -29,7 +29,8 @@ CALL: Final = "has room"
 SIZE_CALL: Final = "shard size"
 RESPONSE_S_MAX: Final = 2.0
 SIZE_RESPONSE_S_MAX: Final = 30.0  # the sample reads documents that may not be in memory
-EMPTY_INSTANCE_SIZE_BYTES: Final = 8 * MIB  # for the journals and the first growth of its files
+EMPTY_INSTANCE_SIZE_BYTES: Final = 8 * MIB  # of its first journal and the first growth of its files
+JOURNALS_SIZE_BYTES: Final = 64 * MIB  # the journals grow with the copy, until this much begins a checkpoint
 
 # Chooses the nodes of the new group at a position. It gets the nodes that have room, the roomiest first, and the
 # members of the groups that are placed already.
@@ -185,11 +186,11 @@ async def estimate_sizes(network: Network, sources: Sequence[Shard], parts: Sequ
         return _Measured(0, [])
 
     def add_up(measurements: Sequence[_Measured]) -> list[int]:
-        sizes = [EMPTY_INSTANCE_SIZE_BYTES] * len(parts)
+        sizes = [0] * len(parts)
         for source, measured in zip(sources, measurements, strict=True):
             for position, buckets in enumerate(parts):
                 if sharding.intersection(source.buckets, buckets):
                     sizes[position] += measured.size_within(source.buckets, buckets)
-        return sizes
+        return [EMPTY_INSTANCE_SIZE_BYTES + size + min(size, JOURNALS_SIZE_BYTES) for size in sizes]
 
     return await asyncio.to_thread(add_up, await together(map(measure, sources)))

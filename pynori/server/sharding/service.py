@@ -17,6 +17,7 @@ from pynori.cluster.model.sharding import ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.orchestrator import catch_up
+from pynori.orchestrator.copy_guard import CopySpace
 from pynori.orchestrator.resharding import Resharding
 from pynori.orchestrator.shards import Shards
 from pynori.queries.sharded.quick import QuickParts
@@ -82,7 +83,7 @@ class ShardingService(Service):
         self._releasing: dict[str, asyncio.Task[None]] = {}  # by the id of the group
         self._retired_at: dict[str, float] = {}  # by the id of the group
         self._past_operations: deque[tuple[str, Operations]] = deque(maxlen=PAST_OPERATIONS_MAX)
-        self.host = databases.shard_host = ShardHost(self.network, rand, databases.measure_spare_bytes)
+        self.host = databases.shard_host = ShardHost(self.network, rand, CopySpace(databases.measure_spare_bytes))
         state.listen(self._state_changed)
 
     def shards(self, database: str) -> Shards:

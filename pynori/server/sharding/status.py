@@ -3,24 +3,22 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
-from contextlib import suppress
 from typing import Any, Final
 
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
-from pynori.errors import PynoriError
 from pynori.orchestrator.resharding import (
     CannotFinish,
     NotReady,
     Report,
     check_nearly_current,
+    copy_pause,
     feed_name,
     report_of,
     targets_of,
 )
-from pynori.orchestrator.shards import Instance, Shards
+from pynori.orchestrator.shards import Shards
 from pynori.server.sharding.changes import Plan, shown_topology
 
 REPORT_S_MAX: Final = 3.0
@@ -62,7 +60,7 @@ async def _describe_group(shards: Shards, group: Shard) -> dict[str, Any]:
         **{role: group.topology[role] for role in database_topology.ROLES},
         "Moves": database_topology.moves(group.topology),
     }
-    described["CopyPause"] = await _copy_pause(shards, group, list(described["Moves"].values()))
+    described["CopyPause"] = await copy_pause(shards, group, list(described["Moves"].values()))
     try:
         report = await _report(shards, group, shards.preferred_node(group))
     except NotReady as error:
@@ -78,25 +76,6 @@ async def _report(shards: Shards, group: Shard, node: str) -> Report:
         raise NotReady(f"{group.title} on node {node} does not respond") from None
 
 
-async def _copy_pause(shards: Shards, group: Shard, nodes: Sequence[str]) -> str | None:
-    """Return why the copy of a group to one of some nodes is paused, or None."""
-    for node in filter(shards.network.is_reachable, nodes):
-        with suppress(TimeoutError, PynoriError):
-            async with asyncio.timeout(REPORT_S_MAX):
-                if pause := await shards.network.send(Instance.of(group, node), "copy pause", ()):
-                    return str(pause)
-    return None
-
-
-async def _check_pauses(shards: Shards, shard_map: ShardMap) -> None:
-    """Raise NotReady if an instance of a target has no room for its copy."""
-    pauses = await asyncio.gather(
-        *(_copy_pause(shards, target, database_topology.instances(target.topology)) for target in shard_map.targets)
-    )
-    if pause := next(filter(None, pauses), None):
-        raise NotReady(pause)
-
-
 async def progress(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
     """Return how many etags of the sources the targets have received, of how many, and what the switch waits for."""
     processed = total = 0
@@ -106,7 +85,6 @@ async def progress(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
             for target in targets_of(shard_map, source):
                 processed += report.fed.get(feed_name(target, target.members[0]), 0)
                 total += report.last_etag
-        await _check_pauses(shards, shard_map)
         async with asyncio.timeout(REPORT_S_MAX):
             await check_nearly_current(shards, shard_map)
         waiting_for = "the switch is next"
