@@ -60,7 +60,7 @@ def test_the_last_copy_of_a_shard_is_given_up_only_by_force(own_cluster):
     ids = [db.id_in(shard) for shard in range(3)]
     db.store({id: {} for id in ids})
     own_cluster.nodes[2].kill()
-    with pytest.raises(Refused, match=rf"{db.name}\$2"):
+    with pytest.raises(Refused, match=f"shard 2 of {db.name}"):
         db.server.ask("DELETE", "/admin/cluster/node", nodeTag="C")
 
     db.server.ask("DELETE", "/admin/cluster/node", nodeTag="C", force="true")
