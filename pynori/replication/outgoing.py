@@ -101,7 +101,8 @@ class OutgoingLink:
     ) -> None:
         """hello makes the first message to the receiver; on_accepted is called when the receiver has accepted more."""
         self.destination = destination
-        self.accepted = 0  # etag up to which the receiver has everything on disk
+        self.accepted = 0  # the receiver's position on disk: it needs no more of the rows up to this etag
+        self.complete = 0  # it has each write up to this etag on disk, in that version or a later one
         self.sent = 0  # etag up to which everything was sent
         self._failure = ""  # why the link is not connected
         self._failing: tuple[float, str] | None = None  # since when its tries have failed, and the last reason
@@ -282,6 +283,7 @@ class OutgoingLink:
     def _add_up(self, links: Sequence[OutgoingLink]) -> None:
         """Take over the state of the links to all shards. The target has what all of them have."""
         self.accepted = min(link.accepted for link in links)
+        self.complete = min(link.complete for link in links)
         self.sent = min(link.sent for link in links)
         self.sent_items = sum(link.sent_items for link in links)
         self.sent_batches = sum(link.sent_batches for link in links)
@@ -315,6 +317,7 @@ class OutgoingLink:
         """
         if start.position < self.accepted:
             self.accepted = start.position
+            self.complete = 0
             self._database.tombstones.hold(self._owner, start.position)
             await self._database.tombstones.wait_for_purge()
             raise ChannelClosed(f"the receiver has gone back to etag {start.position}")
@@ -343,6 +346,8 @@ class OutgoingLink:
                 self._note(sender)
             now = self._loop.time()
             step = sender.next_step(self._told(database.change_vector), database.last_etag, now)
+            if sender.complete > self.complete:
+                self._note(sender)
             if step is Step.READ and (wait_ms := self._delay.wait_ms()):
                 await self._wait(now + wait_ms / 1_000)
             elif step is Step.READ:
@@ -365,7 +370,7 @@ class OutgoingLink:
         batch = sender.read(
             outgoing.items,
             outgoing.last_etag,
-            self._told(outgoing.vector) if outgoing.ended else "",
+            self._told(outgoing.vector) if outgoing.ended else None,
             outgoing.frame,
             self._loop.time(),
         )
@@ -436,6 +441,7 @@ class OutgoingLink:
     def _note(self, sender: Sender) -> None:
         """Record the position that the receiver has accepted, which releases the tombstones up to it."""
         self.accepted = sender.accepted
+        self.complete = max(self.complete, sender.complete)
         self._lineage.confirm(sender.accepted)
         self._database.tombstones.hold(self._owner, sender.accepted)
         self._on_accepted()

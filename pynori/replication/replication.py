@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from pynori import limits
@@ -174,8 +175,21 @@ class Replication:
 
     # ---- write assurance
 
-    async def wait_for_replicas(self, etag: int, count: int | None, wait_ms: float, *, throw: bool) -> int:
-        """Wait until `count` other instances have everything up to `etag` on disk; returns how many have.
+    async def wait_for_replicas(
+        self,
+        etag: int,
+        count: int | None,
+        wait_ms: float,
+        *,
+        throw: bool,
+        is_unreplaced: Callable[[], bool] = lambda: False,
+        origin: str = "",
+    ) -> int:
+        """Wait until `count` other instances have the writes up to `etag` on disk; returns how many have.
+
+        is_unreplaced: tells whether the rows that the caller waits for are all still the newest. An instance that has
+        passed `etag` has got those, even if it lacks other writes.
+        origin: the tag of the instance that has made the writes, if that is another one.
 
         count None: a majority of the group, this instance included. The group is its Members and Rehabs: a Rehab has
         the older documents, and a group that shrank with each lost Member would always have its majority. A Promotable
@@ -183,19 +197,20 @@ class Replication:
 
         Raises: TimeoutExpired, if `throw`. The documents stay written, and are still sent.
         """
+        count_confirmed = partial(self._count_confirmed, etag, is_unreplaced, origin)
         changed = asyncio.Event()
         self._progress.add(changed)
         try:
             async with asyncio.timeout(min(wait_ms, limits.REPLICAS_WAIT_MS_MAX) / 1_000):
                 # When the group has fewer instances than are needed, waiting does not help.
-                while self._confirmed(etag) < self._needed(count) <= len(self._holders):
+                while (confirmed := count_confirmed()) < self._needed(count) <= len(self._holders):
                     changed.clear()
                     await changed.wait()
         except TimeoutError:
-            pass
+            confirmed = count_confirmed()
         finally:
             self._progress.discard(changed)
-        confirmed, needed = self._confirmed(etag), self._needed(count)
+        needed = self._needed(count)
         if confirmed < needed and throw:
             known = f", which has {len(self._holders)} other instances" if needed > len(self._holders) else ""
             raise TimeoutExpired(
@@ -205,13 +220,17 @@ class Replication:
         return confirmed
 
     def accepted_etags(self) -> dict[str, int]:
-        """By node tag, the etag up to which another instance of the group has everything on disk."""
+        """By node tag, the position of each other instance of the group."""
         return {link.destination.name: link.accepted for link in self.outgoing if link.destination.is_internal}
+
+    def complete_etags(self) -> dict[str, int]:
+        """By node tag, the etag up to which another instance of the group has every write on disk."""
+        return {link.destination.name: link.complete for link in self.outgoing if link.destination.is_internal}
 
     def holders_behind(self, etag: int) -> list[str]:
         """Return the tags of the Members and Rehabs that lack an etag, unless the link to them is paused."""
         links = (link for link in self.outgoing if link.destination.is_internal and not link.is_paused)
-        behind = (link.destination.name for link in links if link.accepted < etag)
+        behind = (link.destination.name for link in links if link.complete < etag)
         return [tag for tag in behind if tag in self._holders]
 
     async def send_up_to(self, tag: str, etag: int, wait_s: float) -> bool:
@@ -235,12 +254,15 @@ class Replication:
     def _needed(self, count: int | None) -> int:
         return (len(self._holders) + 1) // 2 if count is None else count
 
-    def _confirmed(self, etag: int) -> int:
-        return sum(
-            link.accepted >= etag
-            for link in self._outgoing.values()
-            if link.destination.is_internal and link.destination.name in self._holders
-        )
+    def _count_confirmed(self, etag: int, is_unreplaced: Callable[[], bool], origin: str) -> int:
+        confirmed = {origin}
+        passed = set()  # those that are beyond the etag, but in the middle of the stream
+        for link in self._outgoing.values():
+            if link.destination.is_internal and link.accepted >= etag:
+                (confirmed if link.complete >= etag else passed).add(link.destination.name)
+        if passed and is_unreplaced():
+            confirmed |= passed
+        return len(confirmed & self._holders)
 
     def _accepted(self) -> None:
         for changed in self._progress:

@@ -3,6 +3,10 @@
 Whenever something may have changed, `Sender.next_step` says whether to read items, to tell the position, or to wait.
 The sender may be REPLICATION_WINDOW batches ahead of what the receiver has accepted.
 
+The stream leaves out rows that later ones have replaced. So a receiver in the middle of it may lack a document that
+was written before its position. A position is *complete* only if a snapshot of the sender ended there: the receiver
+then has every earlier write, in that version or a later one.
+
 A batch without items tells a position or a vector, at most every REPLICATION_NEWS_MS. Each item that is applied moves
 the receiver's own vector. If the receiver told that at once, every commit of one instance would cost each of the others
 a commit too.
@@ -40,10 +44,12 @@ class Sender:
     """The sending end. Times are seconds of one monotonic clock."""
 
     __slots__ = (
+        "_ends",
         "_last_sent_at",
         "_last_sent_vector",
         "_vector",
         "accepted",
+        "complete",
         "due_at",
         "in_flight",
         "position",
@@ -62,6 +68,8 @@ class Sender:
             )
         self.position = start.position  # the receiver was sent everything up to here that it lacked
         self.accepted = start.position
+        self.complete = 0  # the highest complete position that the receiver has accepted
+        self._ends: deque[int] = deque()  # the complete positions that it has yet to accept
         self.vector = start.vector  # of the receiver's database, by its last message
         self.in_flight: deque[int] = deque()  # positions of the batches that are not accepted yet
         self.due_at = NEVER
@@ -77,6 +85,8 @@ class Sender:
         """
         self.due_at = NEVER
         self._vector = vector
+        if last_etag <= self.position:
+            self._note_end()
         if len(self.in_flight) >= limits.REPLICATION_WINDOW:
             return Step.WAIT
         if last_etag > self.position:
@@ -89,13 +99,16 @@ class Sender:
         self.due_at = due_at
         return Step.WAIT
 
-    def read(self, items: int, last_etag: int, vector: str, frame: bytes, now: float) -> ReplicationBatch | None:
+    def read(self, items: int, last_etag: int, vector: str | None, frame: bytes, now: float) -> ReplicationBatch | None:
         """Advance past the items that were read, and return their batch; None if the receiver needs none of them.
 
-        `vector` is this database's change vector if no further items follow, and otherwise "".
+        `vector` is None if the snapshot has further items, and otherwise what the receiver may take over of its vector.
         """
         self.position = last_etag
-        return self._record_batch(vector, frame, now) if items else None
+        batch = self._record_batch(vector or "", frame, now) if items else None
+        if vector is not None:
+            self._note_end()
+        return batch
 
     def tell(self, now: float) -> ReplicationBatch:
         """A batch without items, with position and vector as the last `next_step` saw them."""
@@ -108,6 +121,15 @@ class Sender:
         self.in_flight.popleft()
         self.accepted = accepted.position
         self.vector = accepted.vector
+        while self._ends and self._ends[0] <= self.accepted:
+            self.complete = self._ends.popleft()
+
+    def _note_end(self) -> None:
+        """Note that a snapshot of this database ends at the present position."""
+        if self.position <= self.accepted:
+            self.complete = self.position
+        elif not self._ends or self._ends[-1] < self.position:
+            self._ends.append(self.position)
 
     @property
     def _owes_position(self) -> bool:

@@ -36,7 +36,7 @@ def test_no_more_than_the_window_is_on_its_way() -> None:
     sender = Sender(Accepted(0, ""), 100)
     for number in range(1, REPLICATION_WINDOW + 1):
         assert sender.next_step("", 100, 0.0) is Step.READ
-        sender.read(1, number, "", b"items", 0.0)
+        sender.read(1, number, None, b"items", 0.0)
     assert sender.next_step("", 100, 0.0) is Step.WAIT
     sender.accept(Accepted(1, f"B:1-{X}"))
     assert (sender.accepted, sender.vector) == (1, f"B:1-{X}")
@@ -79,7 +79,7 @@ def test_an_instance_that_was_set_back_sends_nothing() -> None:
 def test_only_what_was_sent_can_be_accepted() -> None:
     """Answers come in the order of the batches."""
     sender = Sender(Accepted(0, ""), 9)
-    sender.read(1, 4, "", b"items", 0.0)
+    sender.read(1, 4, None, b"items", 0.0)
     with pytest.raises(InvalidArgument, match="position 5"):
         sender.accept(Accepted(5, ""))
 
@@ -124,3 +124,18 @@ def test_messages_come_back_as_they_went() -> None:
         decode_accepted(encode_accepted(Accepted(7, f"A:1-{X}")) + b"x")
     with pytest.raises(InvalidArgument, match="ASCII"):
         decode_accepted(encode_accepted(Accepted(7, f"A:1-{X}"))[:-1] + b"\xff")
+
+
+def test_a_position_is_complete_only_where_a_snapshot_ends() -> None:
+    sender = Sender(Accepted(2, ""), 9)
+    sender.read(1, 4, None, b"items", 0.0)
+    sender.read(1, 9, f"A:9-{Y}", b"items", 0.0)
+    sender.read(1, 11, None, b"items", 0.0)
+    assert sender.complete == 0
+    completes = []
+    for position in (4, 9, 11):
+        sender.accept(Accepted(position, ""))
+        completes.append(sender.complete)
+    assert completes == [0, 9, 9]
+    sender.next_step("", 11, 0.0)  # the batch was full, and nothing has followed it
+    assert sender.complete == 11

@@ -201,7 +201,7 @@ class World:
             if step is Step.READ:
                 found = outgoing(store, sender.position, sender.vector, ITEMS_MAX, 1 << 20)
                 batch = sender.read(
-                    found.items, found.last_etag, found.vector if found.ended else "", found.frame, self.now
+                    found.items, found.last_etag, found.vector if found.ended else None, found.frame, self.now
                 )
             elif step is Step.TELL:
                 batch = sender.tell(self.now)

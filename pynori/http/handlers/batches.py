@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
-from dataclasses import dataclass, fields, replace
+from dataclasses import replace
 from functools import partial
 from itertools import islice
 from typing import Any
@@ -29,9 +28,6 @@ from pynori.errors import (
     OperationFailed,
     PreconditionFailed,
     PynoriError,
-    ShardUnavailable,
-    TimeoutExpired,
-    Unavailable,
     with_our_errors,
 )
 from pynori.http.batch.attachment_commands import MoveAttachment, PutAttachment, with_final_vectors
@@ -43,23 +39,13 @@ from pynori.http.batch.prefixes import NamedIds, prefix_deletion
 from pynori.http.core.body import BodyBroken, BufferedBody
 from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
-from pynori.http.core.request import Request, RequestListener
+from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
-from pynori.http.core.stopping import StoredWaits
 from pynori.http.handlers import cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
+from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
 from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
-from pynori.orchestrator.shards import together
-from pynori.runtime.durations import timespan_ms
 from pynori.runtime.scheduling import gil
-from pynori.server.databases.open_database import OpenDatabase
-from pynori.text.filters import lower
-
-WAIT_FOR_INDEXES = "waitforindexestimeout"
-WAIT_FOR_REPLICAS = "waitforreplicastimeout"
-MAJORITY = "majority"
-WAIT_CALL = "wait for save"
-BYTES_LITERAL = re.compile(r"b(['\"])(.*)\1")
 
 
 def post(request: Request) -> Reply:
@@ -306,112 +292,6 @@ async def fetch_patched_elsewhere(database: Database, results: Sequence[object])
 
 def patched_size_bytes(result: object) -> int:
     return len(result.document or b"") if isinstance(result, PatchResult) else 0
-
-
-@dataclass(frozen=True, slots=True)
-class Waits:
-    """What a save waits for after it is stored, as the query keys of its request say."""
-
-    opened: OpenDatabase
-    stored_waits: StoredWaits
-    replicas_ms: float | None  # None: it does not wait for replicas
-    replica_count: int | None  # None: a majority
-    needs_replicas: bool  # without them in time the answer is an error
-    indexes_ms: float | None
-    index_names: list[str]
-    needs_indexes: bool
-
-    @classmethod
-    def of(cls, request: Request) -> Waits:
-        """Raises: InvalidArgument, so that nothing is written under a request that cannot be read."""
-        is_majority = request.text("numberofreplicastowaitfor") == MAJORITY
-        return cls(
-            opened=request.open_database(),
-            stored_waits=request.listener.stored_waits,
-            replicas_ms=timespan_ms(request.text(WAIT_FOR_REPLICAS)) if WAIT_FOR_REPLICAS in request.query else None,
-            replica_count=None if is_majority else request.number("numberofreplicastowaitfor", 1, 1, 1_000),
-            needs_replicas=request.flag("throwontimeoutinwaitforreplicas", True),
-            indexes_ms=timespan_ms(request.text(WAIT_FOR_INDEXES)) if WAIT_FOR_INDEXES in request.query else None,
-            index_names=[index_name(each) for each in request.texts("waitforspecificindex")],
-            needs_indexes=request.flag("waitforindexthrow", True),
-        )
-
-    async def run(self, results: Sequence[Any]) -> None:
-        """Wait for what was stored with these results. Raises: TimeoutExpired."""
-        try:
-            await self._run_on_shards(results)
-        except (Unavailable, ShardUnavailable) as error:
-            # After these errors clients send the save once more, to another node.
-            raise TimeoutExpired(f"the save is stored, but the wait after it failed: {error}") from error
-
-    async def _run_on_shards(self, results: Sequence[Any]) -> None:
-        """Wait here and, in a sharded database, on the other shards that hold some of the documents."""
-        instance = self.opened.shard.instance
-        if instance is None or (self.replicas_ms is None and self.indexes_ms is None):
-            await self._run(results, self.opened.database.last_etag)
-            return
-        shards = instance.shards
-        ids = {result.id for result in results}
-        options = [getattr(self, field.name) for field in fields(self)[2:]]
-
-        async def wait() -> None:
-            shard_map = shards.map
-            # A result without an id is that of a deletion by prefix, and a script may have written anywhere.
-            # A batch without commands waits for all earlier writes.
-            is_anywhere = (
-                not ids or "" in ids or any(isinstance(result, PatchResult) and result.writes for result in results)
-            )
-            concerned = {
-                shard.number: shard for shard in (shard_map.shards if is_anywhere else map(shard_map.shard_of, ids))
-            }
-            own = concerned.pop(instance.shard.number, None)
-            waits = [] if own is None else [self._run(results, self.opened.database.last_etag)]
-            await together([*waits, *(shards.call(shard, WAIT_CALL, *options) for shard in concerned.values())])
-
-        await shards.retrying(wait)
-
-    async def _run(self, results: Sequence[Any], etag: int) -> None:
-        if self.replicas_ms is not None:
-            wait = self.opened.replication.wait_for_replicas(
-                etag, self.replica_count, self.replicas_ms, throw=self.needs_replicas
-            )
-            await self.stored_waits.run(wait, "the replicas", self.needs_replicas)
-        if self.indexes_ms is None:
-            return
-        # What a patch has written says no collection: then every index is concerned.
-        known = await gil.run(
-            len(results) > GIL_STEP_ITEMS, lambda: {lower(getattr(result, "collection", "")) for result in results}
-        )
-        await self.for_indexes(etag, None if "" in known else known)
-
-    async def for_all_writes(self) -> None:
-        """Wait for all that this instance has stored so far, whatever its collections."""
-        await self._run([None], self.opened.database.last_etag)
-
-    async def for_indexes(self, etag: int, collections: set[str] | None) -> None:
-        """Wait for indexes alone. collections: that were written; None: any. Raises: TimeoutExpired."""
-        if self.indexes_ms is not None:
-            try:
-                wait = self.opened.indexes.wait_for_save(etag, collections, self.index_names, self.indexes_ms / 1_000)
-                await self.stored_waits.run(wait, "the indexes", self.needs_indexes)
-            except TimeoutExpired:
-                if self.needs_indexes:
-                    raise
-
-
-def register_calls(listener: RequestListener) -> None:
-    """Let the shard that has taken a batch wait for the replicas and indexes of the others."""
-
-    async def wait(opened: OpenDatabase, *options: Any) -> None:
-        await Waits(opened, listener.stored_waits, *options).for_all_writes()
-
-    listener.server.sharding.calls.register(WAIT_CALL, wait)
-
-
-def index_name(text: str) -> str:
-    """The name of an index. One client sends it as the text of a bytes literal, `b'name'`."""
-    found = BYTES_LITERAL.fullmatch(text)
-    return text if found is None else found.group(2)
 
 
 def execute(request: Request, database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None) -> Deferred:

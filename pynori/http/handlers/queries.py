@@ -44,7 +44,7 @@ from pynori.http.core.response import (
 )
 from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers import compare_exchange
-from pynori.http.handlers.batches import Waits
+from pynori.http.handlers.save_waits import Waits
 from pynori.queries import by_query
 from pynori.queries.json_text import fields_of
 from pynori.queries.plan.planner import explanation

@@ -26,6 +26,7 @@ from pynori.errors import (
 )
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, json_response, settle
+from pynori.http.handlers.save_waits import Waits
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
 from pynori.runtime.scheduling import gil
@@ -43,7 +44,7 @@ def ticket_field(database: Database) -> bytes:
 async def once(
     request: Request, database: Database, write: Callable[[Receipt], Reply], render: Callable[[Sequence[Any]], Response]
 ) -> Answer:
-    """Apply a write that has a request id or, if it was applied before, repeat its response.
+    """Apply a write that has a request id or, if it was applied before, wait as it did and repeat its response.
 
     `render` builds the response from the stored results. A repeated request is rare, so the receipt is looked up only
     after the write was refused.
@@ -71,6 +72,7 @@ async def once(
             raise TimeoutExpired(
                 "the write is stored, but its result was too large to keep, or is on several shards"
             ) from None
+        await Waits.of(request).run_again(results, id)
         response = await gil.run(is_long or len(receipt) > LOOP_BODY_SIZE_BYTES_MAX, partial(render, results))
     with suppress(PynoriError):  # a database that has closed since must not look as if it had refused the write
         response.fields += ticket_field(database)

@@ -23,7 +23,7 @@ from pynori.errors import OperationCanceled, OperationFailed, PynoriError, Shard
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers import queries
-from pynori.http.handlers.batches import WAIT_CALL, WAIT_FOR_INDEXES
+from pynori.http.handlers.save_waits import WAIT_CALL, WAIT_FOR_INDEXES
 from pynori.http.sharded.orchestrator import Orchestrator
 from pynori.http.sharded.query_parts import decode_request, plan_without_index
 from pynori.limits import BY_QUERY_AHEAD_SIZE_BYTES, BY_QUERY_BATCH, BY_QUERY_DETAILS_MAX

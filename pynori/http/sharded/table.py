@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final
 
 from pynori.http.core.request import RequestListener, Route
-from pynori.http.handlers import batches, cluster_batches
+from pynori.http.handlers import cluster_batches, save_waits
 from pynori.http.sharded import (
     definitions,
     documents,
@@ -47,7 +47,7 @@ def register_calls(listener: RequestListener) -> None:
         await opened.indexes.reconcile()
 
     server.sharding.calls.register(CATCH_UP, catch_up, Needs.OPEN)
-    batches.register_calls(listener)
+    save_waits.register_calls(listener)
     cluster_batches.register_calls(server)
     forwarding.register(listener)
     for area in _AREAS:

@@ -104,7 +104,7 @@ class OpenDatabase:
         self.backups = parts.add(DatabaseBackups(database, state))
         store = ClusterSubscriptions(state, self.name, shard_host.network if shard_host else None)
         self.subscriptions = parts.add(Subscriptions(database, self.tasks, store))
-        site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.accepted_etags)
+        site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.complete_etags)
         self.etl = parts.add(DatabaseEtl(site, self.tasks))
 
     async def open(self) -> None:
