@@ -130,7 +130,7 @@ class Transaction:
             elif (size := len(command.id.encode(errors="replace"))) > limits.ID_SIZE_BYTES_MAX:
                 raise LimitExceeded(f"a document id must have at most {limits.ID_SIZE_BYTES_MAX} bytes, got {size}")
             self.commands.append(command)
-            self.size_bytes += len(command.body or b"")
+            self.size_bytes += len(command.body or b"") + len(command.id)
 
     def extend(self, puts: list[Command]) -> None:
         """Add puts under generated ids to a new transaction. They are checked when it is written."""
@@ -260,6 +260,7 @@ class Backend(ABC):
     location: str  # a folder, mem:// or an address
     is_local = False  # reads take microseconds
     is_remote = False  # a check within a write is cheaper than a read before it
+    batch_size_bytes = limits.PUT_MANY_SIZE_BYTES  # of each transaction into which a call divides many writes
     operations: Operations
     spelt_fields: frozenset[tuple[str, str]] = frozenset()  # by lower-case collection: unique fields that hold strings
 
@@ -299,20 +300,32 @@ class Backend(ABC):
         return read
 
     def read_latest(self, id: str) -> Stored | None:
-        """As `read`, from where the next write will go."""
+        """As `read`, from where the next write will go. If writes need a quorum, the cluster confirms this read."""
         return self.read(id)
 
     def head(self, id: str) -> Stored | None:
         """As `read_latest`, but the JSON may be left out."""
         return self.read_latest(id)
 
+    def read_unconfirmed(self, id: str) -> Stored | None:
+        """As `read_latest`, for a call that writes nothing and so must work without a quorum."""
+        return self.read_latest(id)
+
+    def head_unconfirmed(self, id: str) -> Stored | None:
+        """As `read_unconfirmed`, but the JSON may be left out."""
+        return self.head(id)
+
     @abstractmethod
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
         """The answers as JSON, with `Results` and `Includes`. One request asks all questions."""
 
     def ask_latest(self, question: Question) -> bytes:
-        """As `ask`, from where the next write will go."""
+        """As `ask`, from where the next write will go, and confirmed as `read_latest` is."""
         return self.ask([question])[0]
+
+    def ask_for_session(self, questions: Sequence[Question]) -> list[bytes]:
+        """As `ask`, but confirmed as `read_latest` is. A session writes nothing where it finds its values already."""
+        return self.ask(questions)
 
     def await_replicas(self) -> None:  # noqa: B027
         """Wait as a write does for `wait_for_replicas`, after a call that may have found its work done already."""

@@ -65,7 +65,7 @@ class BulkPut:
         database = self._documents.database
         ids = database.backend.new_ids(self._documents.prefix, len(bodies))
         commands = list(map(Command, ids, bodies, repeat(""), repeat(False), repeat(True)))
-        count = max(1, limits.PUT_MANY_SIZE_BYTES // max(map(len, bodies)))
+        count = max(1, database.backend.batch_size_bytes // (max(map(len, bodies)) + len(ids[-1])))
         for start in range(0, len(commands), count):
             transaction = Transaction()
             transaction.extend(commands[start : start + count])
@@ -125,7 +125,7 @@ class BulkPut:
         if database.backend.is_local or not others:
             documents = ((key, database.read(id)) for key, id in others)
             return [key for key, stored in documents if stored is not None and not self._documents.sweep(stored)]
-        texts = read_answer(database.backend.ask([Load(tuple(id for _, id in others))])[0]).results
+        texts = read_answer(database.backend.ask_latest(Load(tuple(id for _, id in others)))).results
         existing = (stored for stored in map(received, texts) if stored is not None)
         used = {folded(stored.id) for stored in existing if not self._documents.sweep(stored)}
         return [key for key, id in others if folded(id) in used]
@@ -141,9 +141,10 @@ class BulkPut:
         with_other_ids = self._with_other_ids(given_keys)
         checks = self._free_other_ids(given_keys, with_other_ids)
         asked = given_keys if self._table else with_other_ids
-        found = dict(zip(asked, documents.find_many(asked), strict=True))
+        found = dict(zip(asked, documents.find_many(asked, is_for_write=True), strict=True))
         new_ids = iter(documents.database.backend.new_ids(documents.prefix, keys.count(None)))
-        transaction, written = documents.database.backend.transaction(checks), set()
+        backend = documents.database.backend
+        transaction, written = backend.transaction(checks), set()
         for self._row, (value, members, key) in enumerate(zip(values, prepared, keys, strict=True), first + 1):
             stored = None if key is None else found.get(key)
             id = next(new_ids) if key is None else self._ids_for(key)[0]
@@ -159,7 +160,13 @@ class BulkPut:
                         members.pop(self._column, None)  # the column that the table of a query has for ids
                 is_new = key is None
                 command = Command(id, documents.body_for(value, members, id), "" if is_new else None, False, is_new)
+            if transaction.commands and transaction.size_bytes + len(command.body or b"") > backend.batch_size_bytes:
+                self._commit(transaction)
+                self._row = len(self.ids) + 1
+                transaction = backend.transaction(checks)
             transaction.add(command)
-            if transaction.size_bytes > limits.PUT_MANY_SIZE_BYTES or self._row == first + len(values):
-                self.ids += [each.id for each in documents.database.write_short_keys(transaction)]
-                transaction = documents.database.backend.transaction(checks)
+        self._commit(transaction)
+
+    def _commit(self, transaction: Transaction) -> None:
+        self._row = len(self.ids) + len(transaction.commands)
+        self.ids += [written.id for written in self._documents.database.write_short_keys(transaction)]

@@ -102,7 +102,7 @@ class Collection(Generic[T]):
 
     def get_versioned(self, id: Key) -> tuple[T, str] | None:
         """Return the object and its change vector, for a later write with `expected_change_vector`, or `None`."""
-        stored = self.documents.find(id, self._database.backend.read_latest)
+        stored = self.documents.find(id, self._database.backend.read_unconfirmed)
         self.documents.guard([id], [stored])
         return None if stored is None else (self.model.read(stored), stored.change_vector)
 
@@ -119,7 +119,7 @@ class Collection(Generic[T]):
         return found
 
     def __contains__(self, id: Key) -> bool:
-        stored = self.documents.find(id, self._database.backend.read_latest)
+        stored = self.documents.find(id, self._database.backend.read_unconfirmed)
         self.documents.guard([id], [stored])
         return stored is not None
 
@@ -429,7 +429,7 @@ class Collection(Generic[T]):
 
     def delete(self, id: Key, *, expected_change_vector: str | None = None, batch: Batch | None = None) -> bool:
         """Delete a document, and return whether it existed. The keywords are those of `put`."""
-        command = Command(self.documents.existing_id(id), None, expected_change_vector)
+        command = Command(self.documents.existing_id(id, is_for_write=True), None, expected_change_vector)
         stored = self._database.backend.head(command.id)
         if stored is not None and folded(stored.collection) != folded(self.name):
             return False

@@ -76,13 +76,13 @@ class Documents(Generic[T]):
     def _is_short(self, id: str) -> bool:
         return 0 < (len(id) if id.isascii() else len(id.encode(errors="replace"))) <= self._short_size_max
 
-    def existing_id(self, key: Key) -> str:
+    def existing_id(self, key: Key, is_for_write: bool = False) -> str:
         """The id of the document that a key names, or else the id that a new one gets."""
         if len(ids := self.ids_for(key)) == 1:
             return ids[0]
         (usual, other), database = ids, self.database
         if not database.backend.is_local:
-            found = self.find_many([key])[0]
+            found = self.find_many([key], is_for_write)[0]
         else:
             found = database.read(other) and self.find(key, database.read)
         return usual if found is None or folded(found.id) == folded(usual) else other
@@ -112,7 +112,7 @@ class Documents(Generic[T]):
     def given_id(self, value: Any, key: Key | None) -> str:
         """The id under which a value is to be stored; one that ends with a slash still needs a number."""
         key = self.given_key(value, key)
-        return self.prefix if key is None else self.existing_id(key)
+        return self.prefix if key is None else self.existing_id(key, is_for_write=True)
 
     def given_key(self, value: Any, key: Key | None) -> Key | None:
         if key is None:
@@ -180,11 +180,15 @@ class Documents(Generic[T]):
     def missing(self, key: Key) -> DocumentDoesNotExist:
         return DocumentDoesNotExist(f"document '{self.id_of(key)}' does not exist{self.name and ' in '}{self.name}")
 
-    def find_many(self, keys: Iterable[Key]) -> list[Stored | None]:
-        """In one request."""
+    def find_many(self, keys: Iterable[Key], is_for_write: bool = False) -> list[Stored | None]:
+        """Read documents in one request. For a write, that goes to where the write will go."""
         wanted = [self.ids_for(each) for each in keys]
         load = Load(tuple({folded(id): id for ids in wanted for id in ids}.values()))
-        stored = map(received, read_answer(self.database.backend.ask([load])[0]).results) if wanted else ()
+        if not wanted:
+            return []
+        backend = self.database.backend
+        text = backend.ask_latest(load) if is_for_write else backend.ask([load])[0]
+        stored = map(received, read_answer(text).results)
         found = {folded(each.id): each for each in stored if each is not None and self.holds(each)}
         return [found.get(folded(ids[0])) or found.get(folded(ids[-1])) for ids in wanted]
 

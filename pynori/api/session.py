@@ -305,7 +305,7 @@ class Session:
 
     def _ask(self, waiting: list[tuple[Question, list[bytes]]]) -> None:
         self._count_request()
-        texts = self._database.backend.ask([question for question, _ in waiting])
+        texts = self._database.backend.ask_for_session([question for question, _ in waiting])
         for (_, answer), text in zip(waiting, texts, strict=True):
             answer.append(text)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Generator, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from itertools import islice
 from typing import Any, NoReturn, TypeVar, Unpack
 from urllib.parse import urlencode
@@ -15,9 +16,9 @@ from urllib.parse import urlencode
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Load, Question, Rules, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Load, Question, Rules, Transaction, running_transactions
 from pynori.api.database import Database
-from pynori.api.document import Document
+from pynori.api.document import WRITE_ID, Document
 from pynori.api.names import folded, quoted
 from pynori.api.options import Keywords, Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
@@ -32,7 +33,7 @@ from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
 from pynori.client.streams import streamed_results
-from pynori.documents.wire import UNIQUE_PREFIX, ChangePage, unique_mark
+from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, UNIQUE_PREFIX, ChangePage, unique_mark
 from pynori.errors import (
     ConcurrencyError,
     IndexDoesNotExist,
@@ -49,6 +50,7 @@ UNIQUE_WAITS_MS = (0, 10, 30, 100, 300, 1_000, 3_000)  # for a node to open the 
 HILO = "@hilo"
 NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start it with --embedding-url."
 MISSING = b'{"Results":[null]}'
+CLUSTER_WIDE_BATCH_SIZE_BYTES = limits.STATE_COMMAND_SIZE_BYTES_MAX // 4  # the rest is for ids and checks
 URL_ID_LENGTH_MAX = 512  # a longer id goes into the body
 
 
@@ -76,6 +78,10 @@ class ServerBackend(Backend):
         self.location = f"{','.join(map(str, given))}/{self.name}"
         self.router = Router(given, self.name, options)
         self._options = options
+        # The header fields of a read on which a write call depends.
+        self._confirming = {KNOWN_INDEX_FIELD: LATEST_INDEX} if options.cluster_wide else None
+        if options.cluster_wide:
+            self.batch_size_bytes = CLUSTER_WIDE_BATCH_SIZE_BYTES
         self._cache = Cache(self.router, options.cache, self.changes_after)
         # The unique fields as last read from the server, and the marks that identify their indexes ("0": none).
         self._unique: tuple[Rules, str] = {}, "0"
@@ -91,6 +97,9 @@ class ServerBackend(Backend):
 
     def _send(self, method: str, path: str, body: bytes | None = None, **query: object) -> Reply:
         return self.router.send(Call(method, database_path(self.name, path, query), body))[0]
+
+    def _change(self, method: str, path: str, body: bytes | None = None, **query: object) -> None:
+        self.router.send(Call(method, database_path(self.name, path, query), body), writes=True)
 
     def database_id(self) -> str:
         return str(self._send("GET", "/stats").json()["DatabaseId"])
@@ -152,26 +161,39 @@ class ServerBackend(Backend):
         return _document_in(self._cache.read(self._call_for(Load((id,)))))
 
     def read_latest(self, id: str) -> ReceivedDocument | None:
+        return _document_in(self.router.send(self._call_for(Load((id,))), fields=self._confirming)[0])
+
+    def read_unconfirmed(self, id: str) -> ReceivedDocument | None:
         return _document_in(self.router.send(self._call_for(Load((id,))))[0])
 
+    head_unconfirmed = read_unconfirmed
+
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
+        # No check at the commit of a transaction shows that one of its queries has missed a document.
+        return self._ask_with(questions, self._confirming if running_transactions.get() else None)
+
+    def ask_for_session(self, questions: Sequence[Question]) -> list[bytes]:
+        return self._ask_with(questions, self._confirming)
+
+    def _ask_with(self, questions: Sequence[Question], confirming: dict[str, str] | None) -> list[bytes]:
         try:
-            return self._ask([self._call_for(each) for each in questions])
+            return self._ask([self._call_for(each) for each in questions], confirming)
         except PynoriError as error:
             if self._options.embed is not None and "--embedding-url" in str(error):
                 error.args = (NOT_OWN_EMBED,)
             raise
 
     def ask_latest(self, question: Question) -> bytes:
-        return _body_of(self.router.send(self._call_for(question))[0])
+        return _body_of(self.router.send(self._call_for(question), fields=self._confirming)[0])
 
     def await_replicas(self) -> None:
         writes.await_replicas(self.router, self.name)
 
-    def _ask(self, calls: list[Call]) -> list[bytes]:
+    def _ask(self, calls: list[Call], confirming: dict[str, str] | None) -> list[bytes]:
         """Send read requests, several of them as one multi_get, and return the bodies of their responses."""
         if len(calls) == 1:
-            return [_body_of(self._cache.read(calls[0]))]
+            reply = self.router.send(calls[0], fields=confirming)[0] if confirming else self._cache.read(calls[0])
+            return [_body_of(reply)]
         requests = []
         for call in calls:
             path, _, query = call.path.partition("?")
@@ -179,7 +201,7 @@ class ServerBackend(Backend):
             requests.append({"Method": call.method, "Url": path, "Query": f"?{query}", "Content": content})
         body, more_ms = msgspec.json.encode({"Requests": requests}), max(item.more_ms for item in calls)
         whole = Call("POST", database_path(self.name, "/multi_get"), body, more_ms)
-        reply, _ = self.router.send(whole, is_balanced=True)
+        reply, _ = self.router.send(whole, is_balanced=not confirming, fields=confirming)
         answers = [msgspec.json.decode(item, type=_Inner) for item in read_answer(reply.body).results]
         return [
             _body_of(Reply(item.status_code, {k.lower(): v for k, v in item.headers.items()}, bytes(item.result)))
@@ -288,12 +310,11 @@ class ServerBackend(Backend):
 
     def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
         commands, checks = transaction.commands, transaction.checks
+        write = (
+            self._write_cluster_wide if self._options.cluster_wide else partial(writes.write, self.router, self.name)
+        )
         try:
-            if self._options.cluster_wide and commands:
-                from pynori.client import cluster_wide
-
-                return cluster_wide.write(self.router, self.name, list(map(self._numbered, commands)), checks, marks)
-            results = writes.write(self.router, self.name, commands, checks, marks) if commands or checks else []
+            results = write(commands, checks, marks) if commands or checks else []
         except ConcurrencyError as error:
             if any(command.is_generated and command.id == error.document_id for command in transaction.commands):
                 self._ids.forget(error.document_id)
@@ -301,6 +322,17 @@ class ServerBackend(Backend):
         finally:
             self._cache.note_change()
         return results[len(results) - len(transaction.commands) :]
+
+    def _write_cluster_wide(self, given: Sequence[Command], checks: dict[str, str], marks: str) -> list[ReceivedResult]:
+        from pynori.client import cluster_wide
+
+        commands = list(map(self._numbered, given))
+        if (results := cluster_wide.write(self.router, self.name, commands, checks, marks)) is not None:
+            return results
+        from pynori.client import guarded_writes
+
+        write = guarded_writes.write if commands else writes.write
+        return write(self.router, self.name, commands, checks, marks)
 
     def _numbered(self, command: Command) -> Command:
         """Complete an id that ends with a slash.
@@ -321,7 +353,7 @@ class ServerBackend(Backend):
         """
         if self._options.cluster_wide:
             return super().increment(id, collection, amounts)
-        values: dict[str, Any] = {"collection": folded(collection)}
+        values: dict[str, Any] = {"collection": folded(collection), "write": writes.new_write_id()}
         script = ["if (this['@metadata']['@collection'].toLowerCase() !== $collection) return;"]
         for at, amount in enumerate(amounts):
             values |= zip((f"name{at}", f"by{at}", f"first{at}"), amount, strict=True)
@@ -330,6 +362,7 @@ class ServerBackend(Backend):
                 f"if (typeof held{at} !== 'number' || !(Math.abs(held{at}) + Math.abs($by{at}) < 9e15)) return;"
             )
         script += [f"this[$name{at}] = held{at} + $by{at};" for at in range(len(amounts))]
+        script.append(f"this['@metadata']['{WRITE_ID}'] = $write;")  # or equal sums on two nodes would count once
         patch = {
             "Type": "PATCH",
             "Id": id,
@@ -358,14 +391,14 @@ class ServerBackend(Backend):
         return self._ids.take(prefix, count)
 
     def put_parcel(self, parcel: bytes) -> None:
-        self._send("POST", "/admin/items", parcel)
+        self._change("POST", "/admin/items", parcel)
 
     def put_indexes(self, definitions: list[dict[str, Any]]) -> None:
-        self._send("PUT", "/admin/indexes", msgspec.json.encode({"Indexes": definitions}))
+        self._change("PUT", "/admin/indexes", msgspec.json.encode({"Indexes": definitions}))
         self._cache.note_change()
 
     def delete_index(self, name: str) -> None:
-        self._send("DELETE", "/indexes", name=name)
+        self._change("DELETE", "/indexes", name=name)
         self._cache.note_change()
 
     # ---- what only files can tell

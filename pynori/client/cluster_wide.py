@@ -1,120 +1,129 @@
-"""Writes a transaction by consensus, for a database that is opened with `cluster_wide=True`.
+"""Writes a transaction by consensus, exactly once, for a database that is opened with `cluster_wide=True`.
 
-The cluster keeps a guard for each document, and accepts a write only from a client that has seen the last cluster-wide
-one. It knows nothing else of documents. So they are read first: their versions are compared with the expected ones
-here, a write without an expected version takes the one that was read, and a document that is only checked is written
-again as it is.
+The batch is the same as an ordinary one, and the server checks it in the same way. When its response is lost, any node
+can *settle* its request id: the cluster then says that the batch is committed, or agrees that it never will be.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any
 
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Command, pause_ms
-from pynori.api.document import METADATA, body_of, stored_members
-from pynori.api.names import folded
-from pynori.api.records import ReceivedDocument, ReceivedResult, metadata_of
-from pynori.api.results import read_answer, received
+from pynori.api.backend import Command
+from pynori.api.records import ReceivedResult, metadata_of
 from pynori.api.unanswered import with_whole_id
 from pynori.client.http import database_path
-from pynori.client.node import Call
+from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
-from pynori.documents.wire import UNIQUE_KEY
-from pynori.errors import ClusterTransactionConcurrency, CollectionMismatch, ConcurrencyError
+from pynori.client.writes import first_id, shape_of
+from pynori.documents.wire import CHECKED_MODE, SETTLE_KEY, UNIQUE_KEY, UNKNOWN_MODE
+from pynori.errors import (
+    BadRequest,
+    NodesNotReachable,
+    OutcomeNotKnown,
+    PynoriError,
+    RequestIdExpired,
+    TimeoutExpired,
+    UnknownOutcome,
+)
+from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand
-from pynori.runtime.scheduling.threads import sleep
 
-Versions = Mapping[str, ReceivedDocument]  # by lower-case id
+REQUEST_ID_KEY = "raft-request-id"
+_now_ms = SystemClock().monotonic_ms
+
+
+class _Result(msgspec.Struct):
+    """The result of a put or a delete. That of a repeated put has only the id, and perhaps the change vector."""
+
+    id: str = msgspec.field(default="", name="@id")
+    change_vector: str = msgspec.field(default="", name="@change-vector")
+    collection: str = msgspec.field(default="", name="@collection")
+    last_modified: str = msgspec.field(default="", name="@last-modified")
+    flags: str = msgspec.field(default="", name="@flags")
+    deletion_vector: str | None = msgspec.field(default=None, name="ChangeVector")
+    is_deleted: bool = msgspec.field(default=False, name="Deleted")
+
+
+class _Response(msgspec.Struct, rename="pascal"):
+    results: list[_Result]
 
 
 def write(
     router: Router, database: str, given: Sequence[Command], checks: Mapping[str, str], unique: str
-) -> list[ReceivedResult]:
-    """Commit the commands by consensus and return their results. Raises: ConcurrencyError, and the server's errors.
+) -> list[ReceivedResult] | None:
+    """Commit the commands by consensus and return their results, or None if a node is older than version 0.4.0.
 
-    `checks` maps the ids of documents that must be unchanged to their change vectors. `unique` is as for
-    `writes.write`.
+    The arguments and errors are those of `writes.write`. Without commands, the cluster only confirms the checks.
     """
     commands = list(map(with_whole_id, given))
-    written = {folded(command.id) for command in commands}
-    for attempt in range(limits.UPDATE_TRIES_MAX):
-        versions = _read(router, database, [*checks, *(command.id for command in commands)])
-        _compare(commands, checks, versions)
-        unchanged = [_unchanged(id, versions) for id in checks if folded(id) not in written]
-        last = {folded(command.id): command for command in (*unchanged, *commands)}
-        try:
-            results_json = _send(router, database, [_shape(command, versions) for command in last.values()], unique)
-        except ClusterTransactionConcurrency:  # the next read shows the other write, once this node has applied it
-            sleep(pause_ms(attempt))
-            continue
-        results = dict(zip(last, results_json, strict=True))
-        return [_result(command, results[folded(command.id)], versions) for command in commands]
-    raise ConcurrencyError(f"other cluster-wide writes came first in each of {limits.UPDATE_TRIES_MAX} attempts")
+    shapes = list(map(shape_of, commands))
+    first = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
+    body = msgspec.json.encode({"Commands": first + shapes, "TransactionMode": CHECKED_MODE})
+    batch = _Batch(router, database, body, first_id(shapes, checks))
+    try:
+        reply, node = batch.send_once(unique) if commands else router.send(batch.call({}))
+    except BadRequest as error:
+        if _is_from_older_node(error):
+            return None
+        raise
+    results = list(map(_result, commands, msgspec.json.decode(reply.body, type=_Response).results))
+    router.note_written(node, (result.change_vector for result in results))
+    return results
 
 
-def _read(router: Router, database: str, ids: list[str]) -> Versions:
-    reply, _ = router.send(Call("POST", database_path(database, "/docs"), msgspec.json.encode({"Ids": ids})))
-    texts = [] if reply.status == 404 else read_answer(reply.body).results
-    return {folded(stored.id): stored for stored in map(received, texts) if stored is not None}
+def _is_from_older_node(error: PynoriError) -> bool:
+    return isinstance(error, BadRequest) and UNKNOWN_MODE in str(error)
 
 
-def _compare(commands: Sequence[Command], checks: Mapping[str, str], versions: Versions) -> None:
-    """Raise an error if a stored document has an unexpected change vector, or belongs to another collection."""
-    for id, expected in (*checks.items(), *((command.id, command.expected) for command in commands)):
-        stored = versions.get(folded(id))
-        actual = "" if stored is None else stored.change_vector
-        if expected is not None and expected != actual:
-            message = f"document '{id}' must have the change vector '{expected}', got '{actual}'"
-            raise ConcurrencyError(message, document_id=id, expected=expected, actual=actual)
-    deleted = {folded(command.id) for command in commands if command.body is None}
-    for command in commands:
-        stored = None if folded(command.id) in deleted else versions.get(folded(command.id))
-        if command.body is not None and stored is not None:
-            collection = metadata_of(command.body).collection or "@empty"
-            if folded(collection) != folded(stored.collection):
-                raise CollectionMismatch(f"document '{stored.id}' belongs to '{stored.collection}', got '{collection}'")
+class _Batch:
+    """The body of one batch, and the requests that carry it."""
+
+    def __init__(self, router: Router, database: str, body: bytes, document_id: str) -> None:
+        self._router = router
+        self._database = database
+        self._body = body
+        self._document_id = document_id
+
+    def call(self, query: Mapping[str, str]) -> Call:
+        return Call(
+            "POST", database_path(self._database, "/bulk_docs", query), self._body, document_id=self._document_id
+        )
+
+    def send_once(self, unique: str) -> tuple[Reply, Node]:
+        """Send the batch, and again only after the cluster has agreed that the last attempt is void."""
+        for _ in range(limits.WRITE_TRIES_MAX + 1):
+            request_id = SystemRand().random_bytes(16).hex()
+            try:
+                return self._router.send(self.call({REQUEST_ID_KEY: request_id, UNIQUE_KEY: unique}), is_once=True)
+            except (NoAnswer, OutcomeNotKnown, UnknownOutcome) as error:
+                reason = str(error)
+            if (response := self._settle(request_id, reason)) is not None:
+                return response
+        raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {reason}")
+
+    def _settle(self, request_id: str, reason: str) -> tuple[Reply, Node] | None:
+        """Return the response to an attempt that is committed, or None for one that never will be."""
+        router = self._router
+        deadline_ms = _now_ms() + min(router.options.timeout_ms, limits.OUTCOME_WAIT_MS)
+        while True:
+            try:
+                return router.send(self.call({REQUEST_ID_KEY: request_id, SETTLE_KEY: "true"}))
+            except RequestIdExpired:
+                return None
+            except TimeoutExpired:
+                raise
+            except PynoriError as error:
+                if _is_from_older_node(error):  # so the cluster has refused the attempt too
+                    raise
+                if _now_ms() >= deadline_ms or router.closed.wait(limits.NODE_PROBE_MS / 1_000):
+                    raise OutcomeNotKnown(f"the write may or may not be stored: {reason}. Then: {error}") from error
 
 
-def _unchanged(id: str, versions: Versions) -> Command:
-    """Return a command that writes a document again as it is, or deletes it if it is missing."""
-    if (stored := versions.get(folded(id))) is None:
-        return Command(id, None)
-    members, metadata = stored_members(stored.json)
-    return Command(stored.id, body_of(members | {METADATA: metadata}, stored.collection))
-
-
-def _shape(command: Command, versions: Versions) -> dict[str, Any]:
-    """Return the JSON form of a command, which expects the version that was read."""
-    stored = versions.get(folded(command.id))
-    shape = {"Type": "DELETE", "Id": command.id, "OriginalChangeVector": "" if stored is None else stored.change_vector}
-    return shape if command.body is None else shape | {"Type": "PUT", "Document": msgspec.Raw(command.body)}
-
-
-def _send(router: Router, database: str, shapes: list[dict[str, Any]], unique: str) -> list[dict[str, Any]]:
-    """Send a cluster-wide batch and return its results.
-
-    The cluster applies a request id once, so the router may repeat the request at any node.
-    """
-    query = {"raft-request-id": SystemRand().random_bytes(16).hex(), UNIQUE_KEY: unique}
-    body = msgspec.json.encode({"Commands": shapes, "TransactionMode": "ClusterWide"})
-    reply, node = router.send(Call("POST", database_path(database, "/bulk_docs", query), body))
-    results_json: list[dict[str, Any]] = reply.json()["Results"]
-    router.note_written(
-        node, (result.get("@change-vector") or result.get("ChangeVector") or "" for result in results_json)
-    )
-    return results_json
-
-
-def _result(command: Command, result_json: dict[str, Any], versions: Versions) -> ReceivedResult:
-    change_vector = result_json.get("@change-vector") or result_json.get("ChangeVector") or ""
+def _result(command: Command, result: _Result) -> ReceivedResult:
     if command.body is None:
-        return ReceivedResult("DELETE", command.id, change_vector, deleted=folded(command.id) in versions)
-    collection = metadata_of(command.body).collection or "@empty"
-    id = result_json.get("@id", command.id)
-    return ReceivedResult(
-        "PUT", id, change_vector, collection, result_json.get("@last-modified", ""), result_json.get("@flags", "")
-    )
+        return ReceivedResult("DELETE", command.id, result.deletion_vector or "", deleted=result.is_deleted)
+    collection = result.collection or metadata_of(command.body).collection or "@empty"
+    return ReceivedResult("PUT", result.id, result.change_vector, collection, result.last_modified, result.flags)

@@ -28,6 +28,7 @@ from pynori.errors import (
     OutcomeNotKnown,
     PynoriError,
     SubscriptionDoesNotExist,
+    Unavailable,
     code_of_wire_name,
     error_of_code,
 )
@@ -60,7 +61,7 @@ class ServerOperations:
 
     def _send(self, method: str, path: str, body: Any = None, /, **query: object) -> Reply:
         try:
-            return self._router.send(self._call(method, path, body, **query))[0]
+            return self._router.send(self._call(method, path, body, **query), writes=method != "GET")[0]
         finally:
             if method != "GET":
                 self._changed()
@@ -77,14 +78,20 @@ class ServerOperations:
 
     def _operate(self, call: Call) -> dict[str, Any]:
         """Start an operation, and wait for its result."""
+        return self._operate_on_node(call)[0]
+
+    def _operate_on_node(self, call: Call) -> tuple[dict[str, Any], Node]:
+        node = None
         try:
             reply, node = self._router.send(call, is_once=True)
             if reply.status == 404:
                 raise reply.error()
             result = _result_of(node, reply, database_path(self._name, "/operations"), self._router.options)
             self._note_writes_on(node)
-            return result
-        except NoAnswer as error:
+            return result, node
+        except (NoAnswer, Unavailable) as error:
+            if node is None and isinstance(error, Unavailable):  # no node has begun it
+                raise
             raise OutcomeNotKnown(f"the operation may be done, wholly or in part: {error}") from error
         finally:
             self._changed()
@@ -102,9 +109,9 @@ class ServerOperations:
             if patches
             else self._call("DELETE", "/queries", query)
         )
-        count = int(self._operate(call)["Total"])
-        writes.await_replicas(self._router, self._name)
-        return count
+        result, node = self._operate_on_node(call)
+        writes.await_replicas(self._router, self._name, node)
+        return int(result["Total"])
 
     def configuration(self, field: str) -> dict[str, Any] | None:
         reply = self._send("GET", f"/{CONFIGURATION_PATHS[field]}/config")
@@ -146,12 +153,13 @@ class ServerOperations:
     def put_attachment(self, id: str, name: str, content_type: str, source: Callable[[], Iterator[bytes]]) -> None:
         try:
             _, node = self._router.send(
-                lambda _: self._call("PUT", "/attachments", source(), id=id, name=name, contentType=content_type)
+                lambda _: self._call("PUT", "/attachments", source(), id=id, name=name, contentType=content_type),
+                writes=True,
             )
             self._note_writes_on(node)
         finally:
             self._changed()
-        writes.await_replicas(self._router, self._name)
+        writes.await_replicas(self._router, self._name, node)
 
     def read_attachment(self, id: str, name: str, start: int, end: int) -> tuple[str, bytes]:
         call = self._call("GET", "/attachments", id=id, name=name)

@@ -32,8 +32,10 @@ from pynori.errors import (
     DatabaseDisabled,
     DatabaseDoesNotExist,
     Forbidden,
+    OutcomeNotKnown,
     Overloaded,
     PynoriError,
+    RequestTimeout,
     WrongShard,
 )
 from pynori.runtime.clock import SystemClock
@@ -82,6 +84,7 @@ class Router:
         *,
         is_balanced: bool = False,
         is_once: bool = False,
+        writes: bool = False,
         fields: Mapping[str, str] | None = None,
         document_id: str = "",
     ) -> tuple[Reply, Node]:
@@ -91,9 +94,31 @@ class Router:
 
         call: the request, or what makes it for a node.
         is_once: the call must not reach a second node after one may have carried it out.
+        writes: the call changes something, and may be repeated. Once an attempt may have arrived, a failure is
+            OutcomeNotKnown, because every other error says that nothing has changed.
         document_id: as that of a Call, for one that is yet to be made.
         Raises: the server's error; NodesNotReachable; NoAnswer for such a call.
         """
+        if not writes:
+            return self._send_to_first(call, is_balanced, is_once, fields, document_id, [])
+        in_doubt: list[str] = []
+        try:
+            return self._send_to_first(call, is_balanced, is_once, fields, document_id, in_doubt)
+        except PynoriError as error:
+            if not in_doubt:
+                raise
+            raise OutcomeNotKnown(f"the change may or may not be made: {in_doubt[0]}. Then: {error}") from error
+
+    def _send_to_first(
+        self,
+        call: Call | Callable[[Node], Call],
+        is_balanced: bool,
+        is_once: bool,
+        fields: Mapping[str, str] | None,
+        document_id: str,
+        in_doubt: list[str],
+    ) -> tuple[Reply, Node]:
+        """Do what `send` does, and add to `in_doubt` the reason of each failed attempt that may have had an effect."""
         reasons: list[str] = []
         refusal: PynoriError | None = None
         shard = self.shard_of(call.document_id if isinstance(call, Call) else document_id)
@@ -109,6 +134,8 @@ class Router:
                 if is_once and error.was_sent:
                     raise
                 reasons.append(str(error))
+                if error.was_sent:
+                    in_doubt.append(reasons[-1])
                 continue
             node.has_failed = reply.status in REFUSED
             if reply.status < 400 or reply.status == 404:
@@ -117,6 +144,8 @@ class Router:
                 raise reply.error()
             refusal = reply.error()
             reasons.append(f"{node.url} says: {refusal}")
+            if isinstance(refusal, RequestTimeout):  # the cluster may yet agree on a command with a request id
+                in_doubt.append(reasons[-1])
         if isinstance(refusal, DatabaseDoesNotExist | DatabaseDisabled | Overloaded):
             raise refusal
         raise not_reachable(self._name, reasons)
@@ -188,6 +217,10 @@ class Router:
 
     def preferred(self) -> Node:
         return min(self.nodes, key=lambda node: node.has_failed)
+
+    def next_node(self) -> Node:
+        """Return the node that the next request tries first."""
+        return self._order(is_balanced=False)[0]
 
     def shard_of(self, id: str) -> Shard | None:
         """Return the shard that holds a document, if the database is sharded."""

@@ -7,12 +7,13 @@ it, it never will, and the write is sent again under a new id.
 When no node knows, puts and deletes have a second way: their documents are read on the next node. If they show the
 write, it is done. If all of them are older than the write, it is sent again, and expects their change vectors. After a
 timeout it is not, for the node may still run it. Equal content does not prove a write that expects a change vector, for
-two clients may count to the same number. So such a write carries a random `@write-id`.
+two clients may count to the same number. So such a write carries a random `@write-id`. That also keeps replication from
+taking two of them for the same write.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
@@ -30,7 +31,7 @@ from pynori.api.results import read_answer, received
 from pynori.api.unanswered import result_of, shows, with_whole_id
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
-from pynori.client.router import Router
+from pynori.client.router import REFUSED, Router
 from pynori.documents.wire import (
     ELSEWHERE,
     NOT_STORED,
@@ -92,8 +93,9 @@ def write(
     if checks and len(checks) == len(given) == 1 and isinstance(put := given[0], Command):
         given, checks = _with_own_check(put, checks)
     # A dict is any other command of a batch, as it is sent. Only its request id can tell what became of it.
+    read_ids = {folded(id) for id, change_vector in checks.items() if change_vector} if checks else ()
     commands: list[Any] = [
-        _marked(with_whole_id(command)) if isinstance(command, Command) else command for command in given
+        _marked(with_whole_id(command), read_ids) if isinstance(command, Command) else command for command in given
     ]
     known, send = router.known_versions(), partial(_send, router, database, checks, unique)
     can_be_read = not (checks and any(checks.values()))  # no document shows that another was unchanged
@@ -114,11 +116,23 @@ def _with_own_check(command: Command, checks: dict[str, str]) -> tuple[list[Comm
     return [msgspec.structs.replace(command, expected=checks[command.id])], {}
 
 
-def await_replicas(router: Router, database: str) -> None:
-    """Wait until the replicas have all that the node has, if the options ask for replicas. Raises: TimeoutExpired."""
-    if router.options.wait_for_replicas:
-        path = database_path(database, f"/bulk_docs?{_replicas_query(router)}")
-        router.send(Call("POST", path, b'{"Commands":[]}', router.options.timeout_ms))
+def await_replicas(router: Router, database: str, node: Node | None = None) -> None:
+    """Wait until the replicas have all that a node has, if the options ask for replicas. Raises: TimeoutExpired.
+
+    `node` is the one that has taken a write; by default, the one that requests go to. No other can confirm for it.
+    """
+    if not router.options.wait_for_replicas:
+        return
+    path = database_path(database, f"/bulk_docs?{_replicas_query(router)}")
+    call = Call("POST", path, b'{"Commands":[]}', router.options.timeout_ms)
+    try:
+        reply = router.exchange(node or router.next_node(), call, {})
+    except NoAnswer as error:
+        raise TimeoutExpired(f"the write is stored, but its replicas are not confirmed: {error}") from error
+    if reply.status in REFUSED:
+        raise TimeoutExpired(f"the write is stored, but its replicas are not confirmed: {reply.error()}")
+    if reply.status >= 400:
+        raise reply.error()
 
 
 def _replicas_query(router: Router) -> str:
@@ -177,7 +191,7 @@ def _repeated(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] |
         reply = router.exchange(node, lost.call, {})
         if reply.status < 300:
             return _results(router, node, reply)
-        if isinstance(error := reply.error(), TimeoutExpired):  # the results were too large for the node to keep
+        if isinstance(error := reply.error(), TimeoutExpired):  # replicas lack it, or its results were too large
             lost.request_id, lost.reason = "", str(error)
     return None
 
@@ -190,6 +204,9 @@ def _by_documents(
         # In this order, a first try that arrives meanwhile is either shown or makes the next one fail.
         again = None if lost.is_pending or lost.is_stored else _guarded(router, database, commands, known)
         results = _shown(router, database, commands)
+        if results and router.options.wait_for_replicas:
+            lost.is_stored = True
+            raise TimeoutExpired("its documents show it, but not whether the replicas have it")
         if results or again is None:
             return results
         try:
@@ -228,12 +245,17 @@ def _guarded(router: Router, database: str, commands: list[Command], known: Coun
     return guarded
 
 
-def _marked(command: Command) -> Command:
-    """Add a random `@write-id` to a put that expects a change vector, so that it can be recognised when stored."""
-    if command.body is None or command.expected is None or command.is_generated:
+def new_write_id() -> str:
+    return _random_bytes(8).hex()
+
+
+def _marked(command: Command, read_ids: Container[str]) -> Command:
+    """Add a `@write-id` to a put that depends on the version of its document, so that no other write equals it."""
+    if command.body is None or command.is_generated:
         return command
-    body = with_metadata(command.body, WRITE_ID, _random_bytes(8).hex())
-    return Command(command.id, body, command.expected)
+    if command.expected is None and not (read_ids and folded(command.id) in read_ids):
+        return command
+    return Command(command.id, with_metadata(command.body, WRITE_ID, new_write_id()), command.expected)
 
 
 def _send(
@@ -243,7 +265,7 @@ def _send(
 
     If the load is so high that every request id expires on its way, the last try is sent without one.
     """
-    shapes = [_shape(command) if isinstance(command, Command) else command for command in commands]
+    shapes = [shape_of(command) if isinstance(command, Command) else command for command in commands]
     first = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
     body = msgspec.json.encode({"Commands": first + shapes})
     path, more = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
@@ -252,7 +274,7 @@ def _send(
         more.append(_replicas_query(router))
     sent: list[tuple[Node, Call, str]] = []
     expired = 0
-    document_id = _first_id(shapes, checks)
+    document_id = first_id(shapes, checks)
 
     def call_for(node: Node) -> Call:
         ticket = router.ticket_of(node, document_id) if expired < limits.WRITE_TRIES_MAX else ""
@@ -277,7 +299,7 @@ def _send(
             return _results(router, node, reply)
 
 
-def _first_id(shapes: Sequence[dict[str, Any]], checks: dict[str, str] | None) -> str:
+def first_id(shapes: Sequence[dict[str, Any]], checks: Mapping[str, str] | None) -> str:
     """Return the id whose shard coordinates a batch in a sharded database."""
     ids = (shape.get("Id") or shape.get("DocumentId") for shape in shapes)
     return next(filter(None, ids), None) or next(iter(checks or ()), "")
@@ -289,7 +311,7 @@ def _results(router: Router, node: Node, reply: Reply) -> list[ReceivedResult]:
     return results
 
 
-def _shape(command: Command) -> dict[str, Any]:
+def shape_of(command: Command) -> dict[str, Any]:
     shape = {"Type": "DELETE", "Id": command.id, "ChangeVector": command.expected}
     return shape if command.body is None else shape | {"Type": "PUT", "Document": msgspec.Raw(command.body)}
 

@@ -14,6 +14,12 @@ TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the ne
 LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
 # A request with this header field names a shard, and is refused unless this node serves that shard for all nodes.
 PREFERRED_FIELD = "Pynori-Preferred-Instance"
+# A request with this header field and value is served only after all cluster-wide transactions that came before it.
+KNOWN_INDEX_FIELD, LATEST_INDEX = "Known-Raft-Index", "latest"
+CHECKED_MODE = "ClusterWideChecked"  # a `TransactionMode`: cluster-wide, with the checks of an ordinary batch
+# How a server refuses a mode, among them CHECKED_MODE before version 0.4.0. Clients look for this text.
+UNKNOWN_MODE = "'TransactionMode' must be SingleNode or ClusterWide"
+SETTLE_KEY = "settle"  # the URL parameter of a checked batch that only asks for the outcome of its first request
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"

@@ -168,7 +168,8 @@ class Selection(Generic[T]):
         if writes:
             condition = unambiguous(documents, condition, options)
         includes = [include.path.rql for include in self._query.includes] if self._query.includes else ()
-        return Matching(documents, condition, options, includes, writes)
+        is_for_write = writes or (self._scope is not None and options.cluster_wide)
+        return Matching(documents, condition, options, includes, is_for_write)
 
     def _included(self, matching: Matching[T], rows: Iterable[Row[T]]) -> dict[str, msgspec.Raw]:
         """The documents that some matches refer to. A session gets to know them."""

@@ -134,8 +134,8 @@ def _commit(matching: Matching[Any], new_body: NewBody, rows: Sequence[Row[Any]]
     size_bytes = 0
     for row in rows:
         body = new_body(row)
-        size_bytes += len(body or b"")
-        if size_bytes > limits.PUT_MANY_SIZE_BYTES and (commands or kept):
+        size_bytes += len(body or b"") + len(row.stored.id)
+        if size_bytes > documents.database.backend.batch_size_bytes and (commands or kept):
             break
         if body is row.stored.json:
             kept.append(row.stored)
