@@ -378,7 +378,8 @@ def test_a_majority_without_files_waits_for_them_or_for_an_operator(tmp_path, is
         await asyncio.gather(cluster.stop(a), cluster.stop(b))
         folders = {node: move_shards_away(node) for node in (a, b)}
         await cluster.start(a, b, c)
-        await until(lambda: all("shards-lost-files" in node.problems() for node in (a, b)) and c.kv.is_ready())
+        await until(lambda: all("shards-lost-files" in node.problems() for node in (a, b)))
+        await until(lambda: "shards-last-replica" in c.problems() and c.kv._serves.is_set())
         with pytest.raises((NoLeader, RequestTimeout)):
             await outcome_of(lambda done: c.kv.store.get(b"key-1+", done, 1_000))
         assert "16 replicas are old or lost" in await command(c, "shard", "status")
