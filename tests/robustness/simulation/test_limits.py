@@ -52,7 +52,7 @@ def ids_by_shard(cluster):
     ids = [db.id_in(shard) for shard in range(2)]
     db.store({id: {"Version": 1} for id in ids})
     cluster.nodes[1].storage.is_full = True
-    advance_until(cluster, lambda: not cluster.nodes[1].server.databases.has_room)
+    advance_until(cluster, lambda: cluster.nodes[1].server.disk_watch.last.refuses)
     return ids
 
 
