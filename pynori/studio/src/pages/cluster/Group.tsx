@@ -212,7 +212,8 @@ function Topology({
   const most = Math.max(...instances.map((instance) => instance.Documents ?? 0));
   const links = instances.flatMap(({ Tag: from, Links: own = [] }) => own.map((outgoing) => ({ from, ...outgoing })));
   function state(node: GroupNode) {
-    const { LastStatus: status, LastError: reason } = group.NodesTopology.Status[node.NodeTag];
+    const { LastStatus: clientStatus, Detail: detail, LastError: reason } = group.NodesTopology.Status[node.NodeTag];
+    const status = detail ?? clientStatus;
     const { Documents: documents, Indexes: indexes = [] } = instanceOf(node) ?? {};
     const stale = indexes.filter((index) => index.IsStale).map((index) => index.Name);
     return (

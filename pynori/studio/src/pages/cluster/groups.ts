@@ -18,7 +18,7 @@ export interface GroupInfo {
   IsEncrypted: boolean;
   IsSharded?: boolean;
   NodesTopology: Record<"Members" | "Promotables" | "Rehabs", Placed[]> & {
-    Status: Record<string, { LastStatus: string; LastError?: string }>;
+    Status: Record<string, { LastStatus: string; Detail?: string; LastError?: string }>;
     PriorityOrder?: string[];
     /** Tags, or "*" for all nodes. */
     PausedReplication: string[];
