@@ -516,6 +516,12 @@ class ShardMoved(Unavailable):
     code = "shard_moved"
 
 
+class DocumentLocked(Unavailable):
+    """A cluster-wide transaction that waits for a quorum has locked a document on this node. Nothing was written."""
+
+    code = "document_locked"
+
+
 class Overloaded(Unavailable):
     """A queue is full. The caller should retry later."""
 

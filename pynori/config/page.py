@@ -238,7 +238,9 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
     "Sharded databases": (
         Limit("DATABASE_SHARDS_MAX", "shards of one database", "Use fewer, larger shards."),
         Limit(
-            "SHARD_LOCK_WAIT_MS_MAX", "the wait for a document that a batch has locked", "Start the node that is named."
+            "SHARD_LOCK_WAIT_MS_MAX",
+            "the wait for a document that a batch, or a cluster-wide transaction in any database, has locked",
+            "Start the node that is named, or restore the quorum.",
         ),
         Limit("SHARD_MERGE_ROWS_MAX", "partial groups or terms that one query merges", "Add a condition on the key."),
         Limit("SHARD_MERGE_SIZE_BYTES_MAX", "those groups or terms together", "Add a condition on the key."),

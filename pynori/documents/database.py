@@ -49,6 +49,7 @@ from pynori import limits
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
+from pynori.documents.locks import Lock, Locks
 from pynori.documents.neighbours import BlockingReads, ForeignDocument, Neighbours, as_read
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
@@ -128,6 +129,7 @@ class Database:
         if options.buckets is not None:
             store.hold_only(options.buckets)
         self.neighbours: Neighbours | None = None  # the other shards, while this is one
+        self.locks = Locks(self.next_timestamp)
         self._reader = DocumentReader(store)
         # A reader for responses that are sent in one piece. It raises the engine's errors, such as TooLarge for a
         # result that has to be streamed.
@@ -137,7 +139,7 @@ class Database:
         self._size_refused: str | None = None
         self._writes_refused: str | None = None
         self._schemas: Schemas | None = None
-        self._validations: set[asyncio.Task[Any]] = set()  # of batches that wait for the validator
+        self._waiting_batches: set[asyncio.Task[Any]] = set()  # of batches that wait for the validator or a lock
         self._schema_child = SchemaChild()
         self.report_child = SchemaChild()  # reports have their own, so that writes do not wait for them
         self.query_memory = QueryMemory()
@@ -217,8 +219,8 @@ class Database:
             await self._patches.close()
         if self.options.scripts is None:
             self._scripts.close()
-        if self._validations:
-            await asyncio.wait(self._validations)
+        if self._waiting_batches:
+            await asyncio.wait(self._waiting_batches)
         self._schema_child.close()
         self.report_child.close()
         await self.cold_reads.close()
@@ -694,14 +696,17 @@ class Database:
     def submit(self, batch: Batch, skips_validation: bool = False) -> asyncio.Future[list[CommandResult]]:
         """Write a batch as one transaction: all of it or nothing. The batch cannot be used again.
 
-        A batch that takes long to validate, or that concerns other shards, may be overtaken by later ones.
+        A batch that takes long to validate, meets a lock or concerns other shards may be overtaken by later ones.
         """
+        return self._submit(batch, False, skips_validation)
+
+    def _submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         self.owner.check()
         self._check_writable()
-        if self.neighbours is not None and not self.neighbours.lets_pass(batch):
-            return self.neighbours.submit(batch, False, skips_validation)
+        if self._is_held_back(batch, is_accepted):
+            return self._submit_held_back(batch, is_accepted, skips_validation)
         if self._schemas is not None and not skips_validation and not self._schemas.is_quick(batch):
-            return self._start_validation(self._validate_and_submit(batch))
+            return self._start_waiting(self._validate_and_submit(batch, is_accepted))
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
         try:
             self._writer.submit(batch, future, self._dispatcher, False, skips_validation)
@@ -736,38 +741,45 @@ class Database:
         note_command("barrier", b"", b"").add(barrier)  # erases a note that never exists
         return self.submit_here(barrier)
 
-    def _is_held_back(self, batch: Batch) -> bool:
-        return self.neighbours is not None and not self.neighbours.lets_pass(batch)
+    def _is_held_back(self, batch: Batch, is_accepted: bool = False) -> bool:
+        if self.neighbours is not None:
+            return not self.neighbours.lets_pass(batch, is_accepted)
+        return bool(self.locks) and self.locks.blocker_of(Lock(batch), is_accepted) is not None
 
-    def _submit_held_back(self, batch: Batch, is_accepted: bool = False) -> asyncio.Future[list[CommandResult]]:
-        assert self.neighbours is not None
-        return self.neighbours.submit(batch, is_accepted, False)
+    def _submit_held_back(
+        self, batch: Batch, is_accepted: bool = False, skips_validation: bool = False
+    ) -> asyncio.Future[list[CommandResult]]:
+        if self.neighbours is not None:
+            return self.neighbours.submit(batch, is_accepted, skips_validation)
+        return self._start_waiting(self._submit_when_free(batch, is_accepted, skips_validation))
 
-    def _start_validation(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
+    async def _submit_when_free(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
+        await self.locks.wait_until_free(Lock(batch), is_accepted=is_accepted)
+        return await self._submit(batch, is_accepted, skips_validation)
+
+    def _start_waiting(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
         if self._closing is not None:
             work.close()
             raise DatabaseClosed(f"the database '{self.name}' is closed")
-        task = self._loop.create_task(work, name=f"schema validation in {self.name}")
-        self._validations.add(task)
-        task.add_done_callback(self._validations.discard)
+        task = self._loop.create_task(work, name=f"waiting batch of {self.name}")
+        self._waiting_batches.add(task)
+        task.add_done_callback(self._waiting_batches.discard)
         return task
 
-    async def _validate_and_submit(self, batch: Batch) -> list[CommandResult]:
+    async def _validate_and_submit(self, batch: Batch, is_accepted: bool = False) -> list[CommandResult]:
         schemas = None
         while schemas is not self._schemas:  # they may change while the batch is being validated
             schemas = self._schemas
             await self.validate(batch)
-        return await self.submit(batch, skips_validation=True)
+        return await self._submit(batch, is_accepted, skips_validation=True)
 
     async def _validate_and_put(self, batch: Batch) -> CommandResult:
         return (await self._validate_and_submit(batch))[0]
 
     def submit_accepted(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """Submit a batch even if the database has reached its size limit."""
-        if self._is_held_back(batch):
-            return self._submit_held_back(batch, is_accepted=True)
         with self._beyond_size_limit():
-            return self.submit(batch)
+            return self._submit(batch, is_accepted=True, skips_validation=False)
 
     def put(
         self, id: str, body: bytes, expected_change_vector: str | None = None, separator: str = "/"
@@ -778,10 +790,10 @@ class Database:
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.put(id, body, expected_change_vector)
-            if self.neighbours is not None and not self.neighbours.lets_pass(batch):
+            if self._is_held_back(batch):
                 return self._loop.create_task(_only(self._submit_held_back(batch)))
             if self._schemas is not None and not self._schemas.is_quick(batch):
-                return self._start_validation(self._validate_and_put(batch))
+                return self._start_waiting(self._validate_and_put(batch))
             self._writer.submit(batch, future, self._dispatcher, True)
         except EngineError as error:
             raise from_engine(error) from error
@@ -882,13 +894,13 @@ class Database:
     def apply_batch(self, batch: Batch) -> asyncio.Future[Applied]:
         """Write what `frame_batch` made. A large frame is made in a thread."""
         self.owner.check()
-        if self._is_held_back(batch):
+        if self._is_held_back(batch, is_accepted=True):
             return self._loop.create_task(self._apply_when_unlocked(batch))
         return self._apply_now(batch)
 
     async def _apply_when_unlocked(self, batch: Batch) -> Applied:
         if self.neighbours is not None:
-            await self.neighbours.wait_for_locks(batch)
+            await self.neighbours.wait_for_locks(batch, is_accepted=True)
         return await self._apply_now(batch)
 
     def _apply_now(self, batch: Batch) -> asyncio.Future[Applied]:
@@ -929,7 +941,7 @@ class Database:
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.resolve(id, body, versions)
-            if self._is_held_back(batch):
+            if self._is_held_back(batch, is_accepted=True):
                 return self._loop.create_task(_only(self._submit_held_back(batch, is_accepted=True)))
             with self._beyond_size_limit():
                 self._writer.submit(batch, future, self._dispatcher, True)

@@ -61,14 +61,14 @@ class Neighbours(Protocol):
     def imports(self) -> ShardImports:
         """The calls that only imports make."""
 
-    def lets_pass(self, batch: Batch) -> bool:
+    def lets_pass(self, batch: Batch, is_accepted: bool) -> bool:
         """Return whether a batch can go straight to this instance's writer."""
 
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         """Write a batch that has to wait or concerns other shards, all of it or nothing."""
 
-    async def wait_for_locks(self, batch: Batch) -> None:
-        """Return when no batch over several shards has locked a document of this batch."""
+    async def wait_for_locks(self, batch: Batch, is_accepted: bool) -> None:
+        """Return when no lock is in the way of this batch."""
 
     def claim_room(self, size_bytes: int) -> AbstractAsyncContextManager[bool]:
         """Return a context in which to write so many replicated bytes. It gives False if they have to wait for room."""

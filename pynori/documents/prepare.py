@@ -8,8 +8,8 @@ all are written as one batch. A request that has to do with what is being writte
 patches of one document pass one commit, and none makes another fail. When a group fails, its requests go one by one,
 and each gets its own answer.
 
-Simple patches of sessions bypass all this, and are applied by the writer. They wait while a request is prepared again
-(`is_calm`), for a steady stream of them would change its document every time.
+A request that is prepared again locks the documents that it has read, because a steady writer would change them every
+time. Simple patches of sessions bypass all this, and are applied by the writer.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 
 from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.locks import Holder, Lock
 from pynori.documents.neighbours import DeferredReads
 from pynori.documents.patch import CheckCommand, DeleteCommand, DeletePrefixCommand, PatchCommand, PutCommand
 from pynori.documents.receipts import Receipt
@@ -44,6 +45,7 @@ from pynori.errors import (
     Conflict,
     CounterMoved,
     DatabaseClosed,
+    DocumentLocked,
     OperationFailed,
     Overloaded,
     PynoriError,
@@ -68,6 +70,7 @@ from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.runtime.scheduling.jobs import Job
 
 RETRY_TURN_MS: Final = 1_000  # for which the retries of one request may hold up the other patches
+NOTHING_WRITTEN: Final = (Conflict, BadRequest, OperationFailed, ShardUnavailable, DocumentLocked)
 
 
 class Preparer:
@@ -86,8 +89,6 @@ class Preparer:
         self._closed = False
         self._on_its_way: PreparedView | None = None  # what the group that is being written changes
         self.repeated = 0  # how many requests were prepared again because a document had changed
-        self.is_calm = asyncio.Event()
-        self.is_calm.set()
 
     @property
     def long(self) -> int:
@@ -152,7 +153,7 @@ class Preparer:
         except PynoriError as error:
             if len(group) == 1 and not isinstance(error, ConcurrencyError):
                 group[0].fail(error)
-            elif isinstance(error, Conflict | BadRequest | OperationFailed | ShardUnavailable):  # nothing was written
+            elif isinstance(error, NOTHING_WRITTEN):
                 await self._run_each(group, error)
             else:
                 for request in group:
@@ -236,12 +237,8 @@ class Preparer:
 
     async def _run_each(self, group: list[PatchRequest], refusal: PynoriError) -> None:
         """Prepare and write the requests of a refused group one by one."""
-        self.is_calm.clear()
-        try:
-            for request in group:
-                await self._run_alone(request, refusal if len(group) == 1 else None)
-        finally:
-            self.is_calm.set()
+        for request in group:
+            await self._run_alone(request, refusal if len(group) == 1 else None)
 
     async def _run_alone(self, request: PatchRequest, refusal: PynoriError | None) -> None:
         """Prepare and write one request until it succeeds, or fails for a reason of its own.
@@ -261,11 +258,11 @@ class Preparer:
                         request.clear()
                         self._waiting.append(request)
                         return
-                request.clear()
-                await self._prepare(request, PreparedView())
-                batch = await gil.run(request.is_large, partial(batch_of, [request]))
+                batch = await self._prepare_locked(request)
                 try:
-                    await self._settle(request, await self._database.submit(batch) if len(batch) else [])
+                    # Nothing was awaited since the lock ended, so no write that waited for it comes first.
+                    results = await self._database.submit(batch, skips_validation=True) if len(batch) else []
+                    await self._settle(request, results)
                     return
                 except PynoriError as error:
                     refusal = error
@@ -279,6 +276,21 @@ class Preparer:
             request.fail(error)
             if not isinstance(error, Exception):
                 raise
+
+    async def _prepare_locked(self, request: PatchRequest) -> Batch:
+        """Return the validated batch of a request. What its last attempt has read cannot change meanwhile."""
+        database = self._database
+        lock = Lock.of_keys(request.rested_on, Holder.PATCH)
+        await database.locks.acquire(lock)
+        try:
+            await database.finish_writes()  # those that came before the lock
+            request.clear()
+            await self._prepare(request, PreparedView())
+            batch = await gil.run(request.is_large, partial(batch_of, [request]))
+            await database.validate(batch)
+            return batch
+        finally:
+            database.locks.release(lock)
 
     def _is_lost_race(self, request: PatchRequest, refusal: PynoriError) -> bool:
         """Return whether the writer has refused a request only because something that it read has changed."""

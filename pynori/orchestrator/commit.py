@@ -25,6 +25,7 @@ from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind, note_command
+from pynori.documents.locks import Lock, Locks
 from pynori.errors import (
     DatabaseClosed,
     PartLocked,
@@ -35,7 +36,6 @@ from pynori.errors import (
     with_our_errors,
 )
 from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, Transaction, add_receipt
-from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.parts import Part, Split
 from pynori.orchestrator.shards import Instance, Shards, together
 from pynori.orchestrator.standby import PreparedPart, Progress, Standbys

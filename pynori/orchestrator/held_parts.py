@@ -17,10 +17,10 @@ from pynori_core.documents import Batch
 from pynori.documents.contents import Content
 from pynori.documents.database import Database
 from pynori.documents.kinds import Kind, note_command
+from pynori.documents.locks import Lock, Locks
 from pynori.documents.uploads import Uploads
 from pynori.errors import BadRequest, Conflict, Corrupt, OperationFailed, PynoriError, with_our_errors
 from pynori.orchestrator.decisions import FORMAT_VERSION, Transaction, add_receipt
-from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.parts import Part, records_of
 from pynori.orchestrator.shards import Instance, Shards
 from pynori.runtime import log

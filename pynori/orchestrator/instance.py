@@ -21,6 +21,7 @@ from pynori import limits
 from pynori.cluster.model.sharding import Buckets, Shard, State, bitmap
 from pynori.documents.contents import Content, read_chunk
 from pynori.documents.database import Database
+from pynori.documents.locks import Holder, Lock
 from pynori.documents.neighbours import Fetched, Holds, read_for_neighbour
 from pynori.documents.numbers import has_prefix
 from pynori.documents.script_extensions import answer
@@ -40,7 +41,6 @@ from pynori.orchestrator.decisions import (
 from pynori.orchestrator.held_parts import StoredPart, copy_contents, problems_of
 from pynori.orchestrator.imports import Imports
 from pynori.orchestrator.intents import Intents
-from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.parts import Part, Split, has_many_new_ids, records_of
 from pynori.orchestrator.shards import Instance, Shards, together
 from pynori.orchestrator.standby import Copies, Progress
@@ -75,7 +75,7 @@ class ShardInstance:
         self._own = Instance.of(shard, shards.network.node_tag)
         # The threads of the shared pool may all be waiting for fetches, so these cannot run there.
         self._readers = ThreadPoolExecutor(READERS_MAX, "pynori-shard-fetch")
-        self._locks = Locks(database.next_timestamp)
+        self._locks = database.locks
         self._departures = departures.Departures(database, shards)
         self._succession = Succession(database, shards, self._departures)
         self.catch_up = CatchUp(database, shard, shards.network)
@@ -193,7 +193,7 @@ class ShardInstance:
         self._is_closed = True
         self._succession.close()
         self.catch_up.close()
-        self._locks.close()
+        self._locks.abandon(Holder.SHARDED_BATCH)  # a closing instance takes no calls, so its intents do not end
         self.copies.close()
         self._lift_fence()
         if self._work:
@@ -220,13 +220,13 @@ class ShardInstance:
 
     # ---- writes
 
-    def lets_pass(self, batch: Batch) -> bool:
+    def lets_pass(self, batch: Batch, is_accepted: bool) -> bool:
         buckets = self._buckets if not self._is_fenced and not self.is_leaving else None
         if not stays_within(batch, buckets) or has_many_new_ids(batch):
             return False
         if self.copies and not stays_within(batch, None) and self.copies.is_locked(batch):
             return False
-        return not self._locks or self._locks.blocker_of(Lock(batch)) is None
+        return not self._locks or self._locks.blocker_of(Lock(batch), is_accepted) is None
 
     def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
         return self._uninterrupted(self._write(batch, is_accepted, skips_validation))
@@ -239,7 +239,7 @@ class ShardInstance:
     async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         # A batch that replication or the cluster has brought only waits for locks.
         if stays_within(batch, None) or not self._is_sharded:
-            await self.wait_for_locks(batch)
+            await self.wait_for_locks(batch, is_accepted)
             return await self._database.submit_here(batch, is_accepted)
         if self._is_closed:
             # The instance that replaces this one serves only after this one has closed, which waits for this write.
@@ -255,7 +255,7 @@ class ShardInstance:
 
     async def _write_here(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         await self.copies.wait_until_free(batch, self._lock_deadline())
-        await self.wait_for_locks(batch)
+        await self.wait_for_locks(batch, is_accepted)
         self.admit()
         return await self._database.submit_here(batch, is_accepted)
 
@@ -265,9 +265,9 @@ class ShardInstance:
         records = await self.shards.call(shard, "write", self._own, part, writes=True)
         return split.joined((), {shard.number: records})
 
-    async def wait_for_locks(self, batch: Batch) -> None:
+    async def wait_for_locks(self, batch: Batch, is_accepted: bool) -> None:
         if self._locks:
-            await self._locks.wait_until_free(Lock(batch), self._lock_deadline())
+            await self._locks.wait_until_free(Lock(batch), self._lock_deadline(), is_accepted)
 
     async def wait_for_parts(self, timestamp: int, id: str | None = None) -> None:
         deadline = self._lock_deadline()

@@ -14,11 +14,11 @@ from typing import Final
 from pynori_core.documents import Batch
 
 from pynori.documents.database import Database
-from pynori.documents.kinds import Kind
-from pynori.errors import InvalidArgument, PartLocked, PynoriError, ShardMoved, Unavailable
+from pynori.documents.locks import Lock, Locks
+from pynori.documents.trial import try_batch
+from pynori.errors import PartLocked, PynoriError, ShardMoved, Unavailable
 from pynori.orchestrator.decisions import Outcome, find_decision
 from pynori.orchestrator.held_parts import HeldPart, HeldParts, StoredPart, copy_contents
-from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.shards import Instance, Shards
 from pynori.runtime.cache import LruCache
 
@@ -54,22 +54,12 @@ class Intents(HeldParts):
     async def _try_and_store(self, intent: HeldPart, trial: Batch) -> None:
         """Have the writer execute a part and roll it back, and store the intent. The two share one commit."""
         note = await self._note_batch(intent)
-        tried = asyncio.ensure_future(self._try(trial))
+        tried = asyncio.ensure_future(try_batch(self._database, trial))
         await asyncio.sleep(0)
         try:
             await self._database.submit_here(note)
         finally:
             await tried
-
-    async def _try(self, trial: Batch) -> None:
-        """Raise what the writer would raise for a batch. A last command that it always refuses makes it roll back."""
-        trial.extend(Kind.NOTE, self.notes_id, b"", grows=False)
-        last_position = len(trial) - 1
-        try:
-            await self._database.submit_here(trial)
-        except InvalidArgument as error:
-            if getattr(error.__cause__, "command_index", None) != last_position:
-                raise
 
     async def apply(self, id: bytes, timestamp: int) -> list[bytes] | None:
         """Write an intent whose batch is committed, and return its results. None: it was written long ago."""

@@ -20,12 +20,12 @@ from pynori_core.documents import Batch
 from pynori.cluster.model.lineage import entries_of
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
+from pynori.documents.locks import Holder, Lock, Locks
 from pynori.errors import PynoriError, ShardMoved, ShardUnavailable, Unavailable
 from pynori.limits import MIB
 from pynori.orchestrator import decisions
 from pynori.orchestrator.decisions import FORMAT_VERSION, Outcome, PartState, Transaction
 from pynori.orchestrator.held_parts import DOUBT_S, HeldPart, HeldParts, Primary, StoredPart, copy_contents
-from pynori.orchestrator.locks import Lock, Locks
 from pynori.orchestrator.parts import Part
 from pynori.orchestrator.shards import Instance, Shards
 from pynori.runtime import log
@@ -134,7 +134,7 @@ class Copies(HeldParts):
         await self._locks.wait_for_earlier(timestamp, id, deadline)
 
     def close(self) -> None:
-        self._locks.close()
+        self._locks.abandon(Holder.SHARDED_BATCH)
 
     # ---- the life of a copy
 

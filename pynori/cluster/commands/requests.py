@@ -44,7 +44,11 @@ def check_id(request: str) -> str:
 
 def recall(view: View, request: str) -> tuple[int, Any] | None:
     """Index and result of the command that was applied under this id; None: none was, or it is long ago."""
-    data = view.get(TABLE, request)
+    return read_note(view.get(TABLE, request))
+
+
+def read_note(data: bytes | None) -> tuple[int, Any] | None:
+    """Return the index and the result in a value of the table `requests`."""
     if data is None:
         return None
     answer = _decode(data)

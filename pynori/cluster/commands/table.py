@@ -93,6 +93,8 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("compare_exchange.transact", 1, transactions.transact_untimed),
         Command("compare_exchange.transact", 2, transactions.transact),
         Command("compare_exchange.transact", 3, transactions.transact_unseen),
+        Command("compare_exchange.transact", 4, transactions.transact_on_bases),
+        Command("compare_exchange.void", 1, transactions.void),
         Command("compare_exchange.applied", 1, transactions.applied_alone),
         Command("compare_exchange.applied", 2, transactions.applied),
         Command("compare_exchange.count_from", 1, transactions.count_from),

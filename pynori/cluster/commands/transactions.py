@@ -6,22 +6,26 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 import msgspec
+from pynori_core.documents import key_of
 
-from pynori.cluster.commands import compare_exchange
+from pynori.cluster.commands import compare_exchange, levels
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.compare_exchange import (
     GUARD_PREFIX,
     TRANSACTIONS,
+    VOIDED,
+    Basis,
     DocumentCommand,
     StoredValue,
     Transaction,
+    read_transaction,
     transaction_index,
     transaction_place,
     value_place,
 )
 from pynori.cluster.model.records import Record, group_id, instances
-from pynori.cluster.model.sharding import ShardMap, State, is_shard
-from pynori.errors import ClusterTransactionConcurrency, ShardMoved
+from pynori.cluster.model.sharding import Shard, ShardMap, State, is_shard
+from pynori.errors import ClusterTransactionConcurrency, RaftConcurrency, ShardMoved
 
 Violation = tuple[str, dict[str, Any]]  # a message, and its shape for clients
 
@@ -32,6 +36,39 @@ def transact_untimed(view: View, fields: Fields, index: int) -> None:
     Each instance gives its documents a time of its own, and the keys of their guards are spelt as their ids are.
     """
     transact(view, {**fields, "ticks": 0}, index)
+
+
+def transact_on_bases(view: View, fields: Fields, index: int) -> None:
+    """As `transact_unseen`, unless another transaction has written a document since an instance checked it.
+
+    fields: also bases, each the fields of a `Basis`. Raises: RaftConcurrency; the instances have to check again.
+    """
+    for basis in msgspec.convert(fields["bases"], list[Basis]):
+        _check_basis(view, basis)
+    transact_unseen(view, fields, index)
+    levels.note_level(view, levels.LEVEL_5)
+
+
+def _check_basis(view: View, basis: Basis) -> None:
+    record = view.get("records", basis.database.lower())
+    if record is None or group_id(record) != basis.group or basis.node not in instances(record):
+        raise RaftConcurrency(f"the instance of '{basis.database}' on node {basis.node} has been removed")
+    if is_shard(record) and (shard := Shard.of(record)).state is not State.SERVING:
+        raise ShardMoved(f"{shard.title} is being replaced by other shards")
+    # The state has every transaction that the instance has not reported as applied. A later report also ends its holds.
+    reported: dict[str, int] = view.get("transactions_applied", basis.group) or {}
+    if reported.get(basis.node, 0) > basis.since:
+        raise RaftConcurrency(f"node {basis.node} has gone on since it checked the documents")
+    later = view.values_from(TRANSACTIONS, f"{basis.group}/", transaction_place(record, basis.since + 1))
+    written = {key_of(command.id) for data in later for command in read_transaction(data).commands}
+    if written and not written.isdisjoint(map(key_of, basis.ids)):
+        raise RaftConcurrency("another cluster-wide transaction has written one of the documents")
+
+
+def void(view: View, fields: Fields, index: int) -> int:
+    """Take the place of a transaction under its request id, so that the transaction is never applied."""
+    levels.note_level(view, levels.LEVEL_5)
+    return VOIDED
 
 
 def transact_unseen(view: View, fields: Fields, index: int) -> None:

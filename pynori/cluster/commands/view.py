@@ -80,6 +80,15 @@ class View:
                     found.add(key) if value is not None else found.discard(key)
         return list(found)
 
+    def values_from(self, table: str, prefix: str, start: str) -> list[bytes]:
+        """The values of a large table whose keys begin with `prefix` and are not below `start`, in no set order."""
+        values: dict[str, bytes | None] = dict(self._large.scan(table, prefix, start=start))
+        for changes in (self._pending, self.changes):
+            for (changed_table, key), value in changes.items():
+                if changed_table == table and key.startswith(prefix) and key >= start:
+                    values[key] = value
+        return [value for value in values.values() if value is not None]
+
     def first_keys(self, table: str, prefix: str, count: int) -> list[str]:
         """The first `count` keys of a large table that begin with `prefix`, in order."""
         changed: dict[str, bool] = {}

@@ -9,6 +9,9 @@ their own, `rvn-atomic/<id>`, whose index travels in the document's change vecto
 transactions>"). The state keeps what it does to documents under its raft index until each instance of the database has
 applied it, in the order of the indexes. The documents get the change vector "RAFT:<count>-<id of the group>", where
 `count` numbers the document commands of all such transactions of the database.
+
+A guard cannot tell a deleted document from one that no transaction has written, and knows nothing of ordinary writes.
+A *checked* transaction rests on a `Basis` instead, for which an instance has compared the documents themselves.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ from pynori.errors import CompareExchangeKeyTooBig, InvalidArgument
 GUARD_INDEX = re.compile(r"TRXN:(\d+)-([A-Za-z0-9+/]+)")
 GUARD_PREFIX = "rvn-atomic/"
 POSITION = "cluster transactions"  # of a database: the raft index of the last transaction that it has applied
+VOIDED = 1  # the result under the request id of a transaction that is never applied
 # Large tables of the state, see TABLES.md.
 VALUES = "compare_exchange"
 EXPIRY = "compare_exchange_expiry"
@@ -65,6 +69,16 @@ class DocumentCommand(msgspec.Struct, frozen=True, gc=False):
 
     id: str
     document: str | None
+
+
+class Basis(msgspec.Struct, frozen=True):
+    """What one instance has checked for a transaction: some documents, as they were at a raft index."""
+
+    database: str  # the name of its group
+    group: str  # the id of that
+    node: str
+    since: int  # it had applied all transactions up to this raft index
+    ids: list[str]
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):

@@ -119,13 +119,19 @@ class Replica:
 
         Raises: as `Driver.propose`, with a plain RequestTimeout for what the client may ask of the next node.
         """
+        try:
+            return await self.propose_under(request, name, fields, version)
+        except OutcomeNotKnown as error:
+            if not request:
+                raise
+            raise RequestTimeout(str(error)) from error
+
+    async def propose_under(self, request: str, name: str, fields: dict[str, Any], version: int = 1) -> tuple[int, Any]:
+        """Do what `propose_once` does, but raise the errors of `Driver.propose` as they are."""
         if not request:
             return await self.driver.propose(name, fields, version)
         wrapped = {"request": requests.check_id(request), "name": name, "version": version, "fields": fields}
-        try:
-            _, (index, result) = await self.driver.propose("once", wrapped)
-        except OutcomeNotKnown as error:
-            raise RequestTimeout(str(error)) from error
+        _, (index, result) = await self.driver.propose("once", wrapped)
         return index, result
 
     def record(self, database: str) -> records.Record:

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
+import msgspec
+
+from pynori.cluster.commands import requests
 from pynori.cluster.model.compare_exchange import (
     TRANSACTIONS,
+    VOIDED,
+    Basis,
     Transaction,
     check_key,
     read_transaction,
@@ -13,6 +19,7 @@ from pynori.cluster.model.compare_exchange import (
 )
 from pynori.cluster.model.records import group_id
 from pynori.cluster.state.replica import Replica
+from pynori.errors import OutcomeNotKnown, RequestIdExpired, StorageFailed
 from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
 from pynori.runtime.clock import Clock, wire_ticks
 
@@ -33,14 +40,48 @@ class ClusterWideTransactions:
         The fields are those of the command `compare_exchange.transact`. request: see `Replica.propose_once`.
         Raises: ClusterTransactionConcurrency.
         """
-        for change in changes:
-            check_key(change["key"])
-        ticks = wire_ticks(self._clock.now())
-        fields = {"database": db, "changes": changes, "documents": documents, "guarded": guarded, "ticks": ticks}
+        fields = self._fields(db, changes, documents, guarded)
         # The lowest version that can say it, so that nodes of an earlier release follow as long as possible.
         version = 3 if any(each.get("guard", 0) is None for each in documents) else 2
         index, _ = await self._replica.propose_once(request, "compare_exchange.transact", fields, version)
         return index
+
+    async def propose_on(
+        self,
+        bases: Sequence[Basis],
+        db: str,
+        changes: list[dict[str, Any]],
+        documents: list[dict[str, Any]],
+        request: str,
+    ) -> int:
+        """Have a transaction agreed on unless one of its bases is outdated, and return its raft index.
+
+        Raises: RaftConcurrency if a basis is outdated; RequestIdExpired after `settle`; OutcomeNotKnown.
+        """
+        fields = self._fields(db, changes, documents, guarded=True) | {"bases": msgspec.to_builtins(bases)}
+        try:
+            return _index_unless_voided(
+                *await self._replica.propose_under(request, "compare_exchange.transact", fields, 4)
+            )
+        except StorageFailed as error:  # the other nodes may have the entry
+            raise OutcomeNotKnown(f"it is not known whether the transaction is committed: {error}") from error
+
+    async def settle(self, request: str) -> int:
+        """Return the raft index of the transaction with a request id. Raises RequestIdExpired if it never commits."""
+        return _index_unless_voided(*await self._replica.propose_under(request, "compare_exchange.void", {}))
+
+    def index_of(self, request: str) -> int:
+        """Return the raft index of the transaction with a request id, or 0 if this node knows of none."""
+        note = requests.read_note(self._replica.store.get(requests.TABLE, request)) if request else None
+        return 0 if note is None or note[1] == VOIDED else note[0]
+
+    def _fields(
+        self, db: str, changes: list[dict[str, Any]], documents: list[dict[str, Any]], guarded: bool
+    ) -> dict[str, Any]:
+        for change in changes:
+            check_key(change["key"])
+        ticks = wire_ticks(self._clock.now())
+        return {"database": db, "changes": changes, "documents": documents, "guarded": guarded, "ticks": ticks}
 
     def oldest(self, db: str, count: int, above: int) -> list[Transaction]:
         """The oldest transactions of a database whose raft index is above a number: `count`, or fewer large ones."""
@@ -67,3 +108,9 @@ class ClusterWideTransactions:
         """The instance on this node has applied the transactions of its database up to a raft index."""
         fields = {"database": db, "node": self._replica.node_tag, "until": until}
         await self._replica.driver.propose("compare_exchange.applied", fields, 2)
+
+
+def _index_unless_voided(index: int, result: object) -> int:
+    if result == VOIDED:
+        raise RequestIdExpired("the transaction with this raft-request-id was not committed, and never will be")
+    return index

@@ -8,6 +8,7 @@ import msgspec
 from pynori_core.base import JsonError, bytes_of
 from pynori_core.encoding import ArrayFramer
 
+from pynori.documents.wire import CHECKED_MODE, UNKNOWN_MODE
 from pynori.errors import (
     BadRequest,
     InvalidArgument,
@@ -27,6 +28,10 @@ class CommandList(msgspec.Struct, rename="pascal"):
 
     commands: list[AnyCommand]
     transaction_mode: str | None = None
+
+    @property
+    def is_cluster_wide(self) -> bool:
+        return self.transaction_mode in ("ClusterWide", CHECKED_MODE)
 
 
 class NameList(msgspec.Struct, rename="pascal"):
@@ -80,6 +85,6 @@ def parse(body: bytes) -> CommandList:
         raise InvalidJson(f"the request body is not valid JSON: {error}") from None
     if len(batch.commands) > BATCH_COMMANDS_MAX:
         raise LimitExceeded(f"the batch has more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
-    if batch.transaction_mode not in (None, "SingleNode", "ClusterWide"):
-        raise BadRequest(f"'TransactionMode' must be SingleNode or ClusterWide, got '{batch.transaction_mode[:40]}'")
+    if batch.transaction_mode not in (None, "SingleNode", "ClusterWide", CHECKED_MODE):
+        raise BadRequest(f"{UNKNOWN_MODE}, got '{batch.transaction_mode[:40]}'")
     return batch

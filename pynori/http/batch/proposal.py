@@ -30,6 +30,7 @@ class Proposal:
     ) -> None:
         self._restored_guard = restored_guard
         self.documents: list[dict[str, Any]] = []
+        self.unguarded: dict[str, str] = {}  # the change vectors of those that the client has read without a guard
         self.values: list[dict[str, Any]] = []
         self._transactions_id = transactions_id
         self._rand = rand
@@ -66,7 +67,12 @@ class Proposal:
     def _guard_index(self, id: str, seen: Iterable[str | None]) -> int:
         """The index at which the client saw the guard of the document: a change vector has it. 0: it saw none."""
         vector = ", ".join(filter(None, seen))
-        return (guard_index(vector, self._transactions_id) or self._restored_guard(id)) if vector else 0
+        if not vector:
+            return 0
+        index = guard_index(vector, self._transactions_id) or self._restored_guard(id)
+        if not index:
+            self.unguarded[id] = vector
+        return index
 
 
 def check_id(id: str) -> None:

@@ -26,7 +26,9 @@ from pynori_core.net import Network
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model.sharding import ShardMap
 from pynori.config import Settings
+from pynori.documents.wire import LATEST_INDEX
 from pynori.errors import BadRequest, Overloaded, PynoriError
+from pynori.http.batch.agreement import catch_up_with_cluster
 from pynori.http.connection.deadlines import ListenerLimits, check_time
 from pynori.http.connection.network import create_network, network_families
 from pynori.http.connection.protocol import Connection
@@ -421,10 +423,17 @@ class Listener:
 
     def wait_for_state(self, request: Request) -> Reply:
         """Run the request as soon as this node has applied the raft index that the client has seen elsewhere."""
-        wanted = number(request.etag(b"known-raft-index"))
+        known = request.etag(b"known-raft-index")
+        if known == LATEST_INDEX:
+            return self._run_confirmed(request)
+        wanted = number(known)
         if wanted is None or wanted <= self.server.state.raft_index:
             return request.route.call(request)
         return self._run_after(request, wanted)
+
+    async def _run_confirmed(self, request: Request) -> Answer:
+        await catch_up_with_cluster(request)
+        return await settle(request.route.call(request))
 
     async def _run_after(self, request: Request, raft_index: int) -> Answer:
         await self.server.state.wait_for_index(raft_index)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
 from functools import partial
@@ -19,7 +19,7 @@ from pynori.documents.patch import PatchResult
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
-from pynori.documents.wire import QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
+from pynori.documents.wire import CHECKED_MODE, QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
 from pynori.errors import (
     BadRequest,
     Conflict,
@@ -41,7 +41,7 @@ from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
-from pynori.http.handlers import cluster_batches, request_ids
+from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
 from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
@@ -86,17 +86,11 @@ def post_save(request: Request, database: Database, save: Save, receipt: Receipt
             receipt.add(save.batch)
         return Deferred(database.submit(save.batch), lambda results: Response(201, save.answer(results)), recover)
 
-    async def submit_later() -> Answer:
-        await database.patches.is_calm.wait()
-        return await settle(post_planned(request, submit))
-
     if save.has_patches:
         if database.growth_refused or database.size_refused:  # a patch that changes nothing still passes
             return run(request, database, parse(request.body), receipt)
         if database.patches_under_schema(save.batch):  # saves the round trip to the writer, which would decline it
             return run(request, database, parse(request.body), receipt)
-        if not database.patches.is_calm.is_set():
-            return submit_later()
     return post_planned(request, submit)
 
 
@@ -157,8 +151,8 @@ async def post_parts(request: Request) -> Answer:
 def run(request: Request, database: Database, batch: CommandList, receipt: Receipt | None) -> Reply:
     commands = batch.commands
     check_repeatable(batch, receipt)
-    if batch.transaction_mode == "ClusterWide":
-        return cluster_batches.post(request, commands)
+    if batch.is_cluster_wide:
+        return post_cluster_wide(request, batch)
     if identified(commands):
         return post_identities(request, database, commands, receipt)
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands)):
@@ -168,9 +162,14 @@ def run(request: Request, database: Database, batch: CommandList, receipt: Recei
     return post_planned(request, lambda: execute(request, database, commands, receipt))
 
 
+def post_cluster_wide(request: Request, batch: CommandList) -> Coroutine[Any, Any, Response]:
+    post = checked_batches.post if batch.transaction_mode == CHECKED_MODE else cluster_batches.post
+    return post(request, batch.commands)
+
+
 def check_repeatable(batch: CommandList, receipt: Receipt | None) -> None:
     """Raises: InvalidArgument for a batch with a request id whose response could not be repeated."""
-    if receipt is not None and (batch.transaction_mode == "ClusterWide" or any(map(deletes_prefix, batch.commands))):
+    if receipt is not None and (batch.is_cluster_wide or any(map(deletes_prefix, batch.commands))):
         raise InvalidArgument("a batch with 'requestId' cannot be cluster-wide or delete by prefix")
 
 
@@ -206,8 +205,8 @@ async def post_long_body(request: Request, database: Database, receipt: Receipt 
     async with database.parsing:
         batch = await asyncio.to_thread(parse, request.body)
     check_repeatable(batch, receipt)
-    if batch.transaction_mode == "ClusterWide":
-        response = await cluster_batches.post(request, batch.commands)
+    if batch.is_cluster_wide:
+        response = await post_cluster_wide(request, batch)
     elif await asyncio.to_thread(identified, batch.commands):
         response = await post_identities(request, database, batch.commands, receipt)
     else:

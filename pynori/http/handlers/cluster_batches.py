@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from dataclasses import astuple
 from functools import partial
 from itertools import chain, starmap
@@ -11,7 +11,15 @@ from typing import Any
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import CommandResult
 from pynori.documents.view import key
-from pynori.errors import DiskFull, PynoriError, TimeoutExpired
+from pynori.errors import (
+    ClusterTransactionConcurrency,
+    DiskFull,
+    OutcomeNotKnown,
+    PynoriError,
+    RequestTimeout,
+    TimeoutExpired,
+)
+from pynori.http.batch.agreement import Agreement, is_supported
 from pynori.http.batch.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
 from pynori.http.batch.proposal import Proposal
 from pynori.http.core.request import Request
@@ -21,7 +29,7 @@ from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
 from pynori.orchestrator.shards import Shards, together
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.parts.cluster_transactions import Seen
+from pynori.server.parts.cluster_transactions import Outcome, Seen
 from pynori.server.server import Server
 
 DOCUMENT_COMMANDS = (Put, Delete)
@@ -31,41 +39,82 @@ ROOM_CALL = "check room"
 
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     """Propose the batch, and answer when this node's instance of the database has applied it."""
-    found = request.open_database()
-    server, is_long = request.server, len(request.body) > STATE_LOOP_SIZE_BYTES_MAX
-    adds, names, beside = await gil.run(is_long, partial(survey, commands))
-    if adds and (found.shard.instance is None or any(isinstance(command, PutValue) for command in commands)):
-        found.database.check_size()  # what the cluster has agreed on cannot be refused
-    transactions_id = server.state.records.shared(found.name)["Topology"]["ClusterTransactionIdBase64"]
-    restored_guard = partial(server.state.compare_exchange.restored_guard, found.name)
-    proposal = Proposal(
-        found.database, transactions_id, server.rand, restored_guard, request.id_separator(found.database)
-    )
-    if names:
-        for place, id in (await resolve_all_repeatably(request, found.database, names, beside)).items():
-            commands[place].id = id
-    await gil.run(is_long, partial(propose_all, commands, proposal))
-    await found.database.validate(proposal.trial)
-    documents = proposal.documents
-    if documents and found.shard.instance is not None:
-        await check_room(found.shard.instance.shards, documents)
-    agreement = server.state.transactions.propose(
-        request.database_name, proposal.values, documents, not request.flag("disableatomicdocumentwrites"),
-        request.raft_request_id(),
-    )  # fmt: skip
-    if documents and found.shard.instance is not None:
-        index = await agreement
-        if found.shard.instance is None:  # its conversion was cancelled meanwhile
-            applied = await results_here(found, index, documents)
-        else:
-            applied = await results_on_shards(found.shard.instance.shards, index, documents)
-    elif documents:
-        index, applied = await found.transactions.run(agreement)
-        if not applied:  # it is asked for again, and was applied before
-            applied = await gil.run(is_long, partial(found.transactions.seen, documents))
-    else:
-        index, applied = await agreement, []
+    opened, is_long = request.open_database(), is_long_request(request)
+    proposal = await admit(request, commands)
+    index, applied = await apply_here(opened, agree(request, proposal), proposal.documents, is_long)
     return await gil.run(is_long, partial(answer, commands, index, applied))
+
+
+def is_long_request(request: Request) -> bool:
+    return len(request.body) > STATE_LOOP_SIZE_BYTES_MAX
+
+
+async def admit(request: Request, commands: Sequence[AnyCommand]) -> Proposal:
+    """Return the proposal of a batch, or refuse it now. What the cluster has agreed on cannot be refused."""
+    opened = request.open_database()
+    adds, names, beside = await gil.run(is_long_request(request), partial(survey, commands))
+    if adds and (opened.shard.instance is None or any(isinstance(command, PutValue) for command in commands)):
+        opened.database.check_size()
+    proposal = await make_proposal(request, commands, names, beside)
+    await opened.database.validate(proposal.trial)
+    if proposal.documents and opened.shard.instance is not None:
+        await check_room(opened.shard.instance.shards, proposal.documents)
+    return proposal
+
+
+async def make_proposal(
+    request: Request, commands: Sequence[AnyCommand], names: dict[int, str], beside: set[bytes]
+) -> Proposal:
+    """Number the identities of a batch, and collect its commands. `names` and `beside` are those of `survey`."""
+    server, opened = request.server, request.open_database()
+    transactions_id = server.state.records.shared(opened.name)["Topology"]["ClusterTransactionIdBase64"]
+    restored_guard = partial(server.state.compare_exchange.restored_guard, opened.name)
+    separator = request.id_separator(opened.database)
+    proposal = Proposal(opened.database, transactions_id, server.rand, restored_guard, separator)
+    if names:
+        for place, id in (await resolve_all_repeatably(request, opened.database, names, beside)).items():
+            commands[place].id = id
+    await gil.run(is_long_request(request), partial(propose_all, commands, proposal))
+    return proposal
+
+
+async def agree(request: Request, proposal: Proposal) -> int:
+    """Have the cluster agree on a transaction under its guards, and return its raft index."""
+    state, request_id = request.server.state, request.raft_request_id()
+    transaction = (request.database_name, proposal.values, proposal.documents)
+    is_guarded = not request.flag("disableatomicdocumentwrites")
+    if not (is_guarded and proposal.unguarded and await is_supported(state)):
+        return await state.transactions.propose(*transaction, is_guarded, request_id)
+    agreement = Agreement(request.server, request.open_database(), is_long_request(request))
+    try:
+        return await agreement.commit_unless_deleted(
+            proposal.unguarded, lambda bases: state.transactions.propose_on(bases, *transaction, request_id)
+        )
+    except OutcomeNotKnown as error:
+        if not request_id:
+            raise
+        raise RequestTimeout(str(error)) from error  # the client repeats it at the next node
+    except ClusterTransactionConcurrency:
+        if index := state.transactions.index_of(request_id):  # it is repeated, and has made the deletion itself
+            return index
+        raise
+
+
+async def apply_here(
+    opened: OpenDatabase, agreement: Awaitable[int], documents: list[dict[str, Any]], is_long: bool
+) -> Outcome:
+    """Wait for the raft index of a transaction, and return it with the results of the commands for documents."""
+    if not documents:
+        return await agreement, []
+    if opened.shard.instance is None:
+        index, applied = await opened.transactions.run(agreement)
+        if not applied:  # it is asked for again, and was applied before
+            applied = await gil.run(is_long, partial(opened.transactions.seen, documents))
+        return index, applied
+    index = await agreement
+    if opened.shard.instance is None:  # its conversion was cancelled meanwhile
+        return index, await results_here(opened, index, documents)
+    return index, await results_on_shards(opened.shard.instance.shards, index, documents)
 
 
 async def check_room(shards: Shards, documents: list[dict[str, Any]]) -> None:

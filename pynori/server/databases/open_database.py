@@ -31,6 +31,7 @@ from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.changes.feed import ChangeFeed
 from pynori.server.parts.cluster_transactions import ClusterTransactions
 from pynori.server.parts.first_copy import FirstCopy
+from pynori.server.parts.holds import Holds
 from pynori.server.parts.indexes import DatabaseIndexes
 from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
@@ -94,6 +95,7 @@ class OpenDatabase:
         self.prepared_entries = PreparedQueries(database, self.indexes, clock, debug="entries")
         self.transactions = parts.add(ClusterTransactions(database, record, state))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
+        self.holds = parts.add(Holds(database, state, self.transactions, lambda: self.replication.is_complete))
         parts.add(ReplicationHealth(database, self.replication, clock))
         parts.add(ReplicationStandby(database, record, state, self.replication))
         self.changes = parts.add(ChangeFeed(database, self.indexes, state))
@@ -111,6 +113,7 @@ class OpenDatabase:
         """Open the indexes. When that fails the database is closed."""
         try:
             await self.shard.open()
+            self.holds.recover()
             await self.indexes.open()
             await self.limits.look()  # before the first write
         except BaseException:

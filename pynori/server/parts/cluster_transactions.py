@@ -201,6 +201,11 @@ class ClusterTransactions(Part):
         return [Problem("cluster-transactions", self._failure)] if self._failure else []
 
     @property
+    def last_applied(self) -> int:
+        """The raft index of the last transaction that this instance has applied."""
+        return self._applied
+
+    @property
     def own(self) -> str:
         """The vector of the message Own: from these counters on, the other instances need not send what is agreed on.
 

@@ -175,13 +175,14 @@ class DatabaseReplication(Replication, Part):
     # ------------------------------------------------------------ being fed again
 
     @property
-    def _is_complete(self) -> bool:
+    def is_complete(self) -> bool:
+        """Whether this instance has had all documents of its group at some time."""
         return self._is_holder and not self.lineage.is_recovering
 
     def _own_for(self, hello: Mapping[str, Any]) -> str:
         if self.lineage.is_recovering:
             return ""  # the cluster may have forgotten transactions that this instance had applied, and has lost
-        if hello.get("former") and self._is_complete:
+        if hello.get("former") and self.is_complete:
             return self._transactions.own_from(1)  # the sender may apply some again whose documents are deleted by now
         return self._transactions.own
 
@@ -288,7 +289,7 @@ class DatabaseReplication(Replication, Part):
             last_purged(database),
             self._transactions.first_command,
             self._state.raft_index,
-            self._is_complete,
+            self.is_complete,
         )
 
 

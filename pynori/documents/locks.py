@@ -1,0 +1,188 @@
+"""The locks of one instance: documents that must not change until some transaction has been written.
+
+Few transactions take locks, and `Holder` lists them. Every other write of a client waits while it names a locked
+document. A read waits only if it asks for the state at a time which the transaction may precede.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from enum import Enum, auto
+
+from pynori_core.documents import Batch, batch_keys, key_of
+
+from pynori import limits
+from pynori.errors import DatabaseClosed, DocumentLocked, PynoriError, ShardUnavailable
+
+
+class Holder(Enum):
+    """The kinds of transactions that take locks."""
+
+    SHARDED_BATCH = auto()  # a batch over several shards, from its trial until it is decided and written
+    CLUSTER_TRANSACTION = auto()  # a checked cluster-wide transaction, from its check until it is applied
+    PATCH = auto()  # a patch that has lost a race, while it is prepared again
+
+
+class Lock:
+    """The documents that a batch names: some by their keys, and all with certain prefixes."""
+
+    __slots__ = ("holder", "is_abandoned", "keys", "owner", "prefixes", "released", "taken_at", "timestamp_min")
+
+    def __init__(
+        self, batch: Batch, owner: str = "", more_keys: Iterable[bytes] = (), holder: Holder = Holder.SHARDED_BATCH
+    ) -> None:
+        """owner: the node for which a batch over several shards may have to wait, for messages."""
+        self.keys, self.prefixes = batch_keys(batch)
+        self.keys.update(more_keys)
+        self.owner = owner
+        self.holder = holder
+        self.taken_at = 0.0  # by the time of the event loop
+        self.timestamp_min = 0  # the ticks at which it was taken; its batch gets no earlier timestamp
+        self.released = asyncio.Event()
+        self.is_abandoned = False  # its holder has closed, and will not release it
+
+    @classmethod
+    def of_keys(cls, keys: Iterable[bytes], holder: Holder) -> Lock:
+        return cls(Batch(), more_keys=keys, holder=holder)
+
+    @classmethod
+    def of_all(cls, holder: Holder) -> Lock:
+        lock = cls(Batch(), holder=holder)
+        lock.prefixes.append(b"")
+        return lock
+
+    def has(self, key: bytes) -> bool:
+        return key in self.keys or key.startswith(tuple(self.prefixes))
+
+    def overdue_error(self) -> PynoriError:
+        """Return the error for a write that has given up waiting for this lock."""
+        if self.holder is Holder.CLUSTER_TRANSACTION:
+            return DocumentLocked(
+                "a document is locked by a cluster-wide transaction, which waits for a majority of the cluster. "
+                "Nothing was written."
+            )
+        return ShardUnavailable(
+            f"a document is locked by a batch over several shards, which waits for node {self.owner}. "
+            "Nothing was written."
+        )
+
+
+class Locks:
+    """The locks that are held. Belongs to one event loop."""
+
+    __slots__ = ("_by_key", "_next_timestamp", "_waiting", "_with_prefixes")
+
+    def __init__(self, next_timestamp: Callable[[], int]) -> None:
+        """next_timestamp: returns the ticks that a write to this instance would get now."""
+        self._next_timestamp = next_timestamp
+        self._by_key: dict[bytes, Lock] = {}
+        self._with_prefixes: list[Lock] = []
+        self._waiting: dict[Lock, asyncio.Event] = {}  # in the order of arrival; each is set when its wait has ended
+
+    def __bool__(self) -> bool:
+        return bool(self._by_key or self._with_prefixes)
+
+    def blocker_of(self, wanted: Lock, is_accepted: bool = False) -> Lock | None:
+        """Return a held lock that has a document in common with `wanted`.
+
+        A write that `is_accepted` by the cluster or by another instance waits only for batches over several shards.
+        A cluster-wide transaction is applied after the earlier ones, so they must not wait for its lock.
+        """
+        for held in self._overlapping(wanted):
+            if not is_accepted or held.holder is Holder.SHARDED_BATCH:
+                return held
+        return None
+
+    def _overlapping(self, wanted: Lock) -> Iterator[Lock]:
+        for key in sorted(self._by_key.keys() & wanted.keys):
+            yield self._by_key[key]
+        prefixes = tuple(wanted.prefixes)
+        if prefixes:
+            yield from (held for key, held in self._by_key.items() if key.startswith(prefixes))
+        for held in self._with_prefixes:
+            held_prefixes = tuple(held.prefixes)
+            is_within_held = any(name.startswith(held_prefixes) for name in (*wanted.keys, *prefixes))
+            if is_within_held or any(prefix.startswith(prefixes) for prefix in held_prefixes):
+                yield held
+
+    async def wait_until_free(self, wanted: Lock, deadline: float = math.inf, is_accepted: bool = False) -> None:
+        """Return when no held lock is in the way. Raises ShardUnavailable or DocumentLocked.
+
+        `deadline` is a time of the event loop, until which it waits for batches over several shards.
+        """
+        if self.blocker_of(wanted, is_accepted) is not None:
+            with self._in_queue(wanted):
+                await self._wait_for_blockers(wanted, deadline, is_accepted)
+
+    async def acquire(self, lock: Lock) -> None:
+        """Take a lock when it is free. Writes that wait for its documents already come first, so none starves."""
+        earlier = [ended for wanted, ended in self._waiting.items() if not wanted.keys.isdisjoint(lock.keys)]
+        with self._in_queue(lock):
+            for ended in earlier:
+                await ended.wait()
+            await self._wait_for_blockers(lock, math.inf, False)
+        self.take(lock)
+
+    @contextmanager
+    def _in_queue(self, wanted: Lock) -> Iterator[None]:
+        self._waiting[wanted] = asyncio.Event()
+        try:
+            yield
+        finally:
+            self._waiting.pop(wanted).set()
+
+    async def _wait_for_blockers(self, wanted: Lock, deadline: float, is_accepted: bool) -> None:
+        while (blocker := self.blocker_of(wanted, is_accepted)) is not None:
+            await self._wait_for(blocker, deadline)
+
+    async def wait_for_earlier(self, timestamp: int, id: str | None, deadline: float) -> None:
+        """Return when the batches have ended that lock a document now, and may be dated no later than `timestamp`.
+
+        With None for `id`, any document counts. Raises ShardUnavailable or DocumentLocked.
+        """
+        key = None if id is None else key_of(id)
+        for lock in {*self._by_key.values(), *self._with_prefixes}:
+            if lock.timestamp_min <= timestamp and (key is None or lock.has(key)):
+                await self._wait_for(lock, deadline)
+
+    async def _wait_for(self, lock: Lock, deadline: float) -> None:
+        """Wait for one lock. Nobody waits for one that is overdue, because patches would hold each other up.
+
+        A patch depends on no other node, so its lock is never overdue.
+        """
+        overdue_at = lock.taken_at + limits.SHARD_LOCK_WAIT_MS_MAX / 1_000
+        if lock.holder is Holder.SHARDED_BATCH:
+            overdue_at = min(overdue_at, deadline)
+        try:
+            async with asyncio.timeout_at(None if lock.holder is Holder.PATCH else overdue_at):
+                await lock.released.wait()
+        except TimeoutError:
+            raise lock.overdue_error() from None
+        if lock.is_abandoned:
+            raise DatabaseClosed("the database is being closed while a document is locked. Nothing was written.")
+
+    def abandon(self, holder: Holder) -> None:
+        """Have all who wait for the locks of a holder raise DatabaseClosed, because it is closing."""
+        for lock in (*self._by_key.values(), *self._with_prefixes):
+            if lock.holder is holder:
+                lock.is_abandoned = True
+                lock.released.set()
+
+    def take(self, lock: Lock) -> None:
+        """Hold a lock. Where another one has the same keys, this one takes them over."""
+        lock.taken_at = asyncio.get_running_loop().time()
+        lock.timestamp_min = self._next_timestamp()
+        self._by_key.update(dict.fromkeys(lock.keys, lock))
+        if lock.prefixes:
+            self._with_prefixes.append(lock)
+
+    def release(self, lock: Lock) -> None:
+        for key in lock.keys:
+            if self._by_key.get(key) is lock:
+                del self._by_key[key]
+        if lock in self._with_prefixes:
+            self._with_prefixes.remove(lock)
+        lock.released.set()

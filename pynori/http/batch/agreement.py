@@ -1,0 +1,220 @@
+"""Has the cluster agree on a transaction that depends on the documents as their instances have them.
+
+Each instance checks its documents and gives a `Basis`. The cluster refuses the transaction if another one has outdated
+a basis, and the instances then check again. `server/parts/holds.py` has the invariant.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.commands import levels
+from pynori.cluster.model.compare_exchange import Basis
+from pynori.cluster.model.sharding import Shard
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Batch
+from pynori.errors import (
+    ClusterTransactionConcurrency,
+    ConcurrencyError,
+    OutcomeNotKnown,
+    PynoriError,
+    RaftConcurrency,
+    ShardUnavailable,
+)
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.orchestrator.parts import Part
+from pynori.orchestrator.shards import Instance, Shards, together
+from pynori.runtime.scheduling import gil
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.server import Server
+from pynori.server.sharding.calls import Needs
+
+CATCH_UP_CALL: Final = "apply transactions"
+HOLD_CALL: Final = "hold"
+END_HOLD_CALL: Final = "end hold"
+DELETED_CALL: Final = "deleted cluster-wide"
+
+Propose = Callable[[Sequence[Basis]], Awaitable[int]]  # gives the raft index of the transaction
+MakeBatch = Callable[[Sequence[int]], Batch]  # of the commands at some positions
+
+
+async def is_supported(state: ClusterState) -> bool:
+    """Return whether all nodes know transactions with bases. One that is down counts with the level it last told."""
+    return state.were_all_upgraded(levels.LEVEL_5) or await state.supports(levels.LEVEL_5)
+
+
+@dataclass(frozen=True, slots=True)
+class _Share:
+    """The commands of a transaction for one group, by their positions. `shard` is None without sharding."""
+
+    shard: Shard | None
+    positions: list[int]
+
+
+class Agreement:
+    """The steps of one transaction, at the instance that has received it."""
+
+    def __init__(self, server: Server, opened: OpenDatabase, is_long: bool) -> None:
+        """is_long: work on all commands belongs in a thread."""
+        self._server = server
+        self._opened = opened
+        self._is_long = is_long
+        self._shards = None if opened.shard.instance is None else opened.shard.instance.shards
+        self._hold_id = ""
+        self._holders: list[Instance | None] = []  # None is this instance of an unsharded database
+
+    async def commit_checked(self, ids: Sequence[str], make_batch: MakeBatch, propose: Propose) -> int:
+        """Commit a transaction that the writer of each instance accepts, and return its raft index.
+
+        `ids` has the id of each command. The caller applies the transaction, and then calls `end_holds`.
+        """
+        for _ in range(limits.UPDATE_TRIES_MAX):
+            bases = await self.hold(ids, make_batch)
+            try:
+                return await propose(bases)
+            except OutcomeNotKnown:
+                raise  # the instances end their holds by themselves
+            except PynoriError as error:
+                await self.end_holds(0)
+                if not isinstance(error, RaftConcurrency):
+                    raise
+        raise _outdated_too_often()
+
+    async def hold(self, ids: Sequence[str], make_batch: MakeBatch) -> list[Basis]:
+        """Have the instances check and hold the documents, one after the other so that none waits in a circle."""
+        self._hold_id = self._server.rand.random_bytes(16).hex()
+        bases = []
+        try:
+            for share in await gil.run(self._is_long, partial(self._divide, ids)):
+                batch = await gil.run(self._is_long, partial(make_batch, share.positions))
+                holder, since = await self._hold_share(share.shard, batch)
+                self._holders.append(holder)
+                bases.append(self._basis(holder, since, [ids[position] for position in share.positions]))
+        except PynoriError:
+            await self.end_holds(0)
+            raise
+        return bases
+
+    async def _hold_share(self, shard: Shard | None, batch: Batch) -> tuple[Instance | None, int]:
+        index = self._server.state.raft_index
+        if shard is None:
+            return None, await self._opened.holds.take(self._hold_id, index, batch)
+        part = await gil.run(self._is_long, partial(Part.of_documents, batch))
+        return await self._call(shard, HOLD_CALL, self._hold_id, index, part)
+
+    async def end_holds(self, index: int) -> None:
+        """End the holds for a transaction with this raft index, or 0 for none. One that fails ends by itself."""
+
+        async def end_at(holder: Instance | None) -> None:
+            with suppress(PynoriError):
+                if holder is None:
+                    await self._opened.holds.end(self._hold_id, index)
+                else:
+                    await self._server.sharding.network.send(holder, END_HOLD_CALL, (self._hold_id, index))
+
+        holders = self._holders
+        self._holders = []
+        await together(map(end_at, holders))
+
+    async def commit_unless_deleted(self, seen: Mapping[str, str], propose: Propose) -> int:
+        """Commit a transaction unless another one has deleted a document without a guard, and return its raft index.
+
+        `seen` has the change vectors under which the client has read those documents, by id.
+        """
+        ids = list(seen)
+        for _ in range(limits.UPDATE_TRIES_MAX):
+            bases = []
+            for share in await gil.run(self._is_long, partial(self._divide, ids)):
+                own = {ids[position]: seen[ids[position]] for position in share.positions}
+                if share.shard is None:
+                    holder, since = None, await _refuse_deleted(self._opened, own)
+                else:
+                    holder, since = await self._call(share.shard, DELETED_CALL, own)
+                bases.append(self._basis(holder, since, list(own)))
+            with suppress(RaftConcurrency):
+                return await propose(bases)
+        raise _outdated_too_often()
+
+    def _divide(self, ids: Sequence[str]) -> list[_Share]:
+        """Return the share of each group, in the order of the shards' numbers."""
+        if self._shards is None:
+            return [_Share(None, list(range(len(ids))))] if ids else []
+        shard_map = self._shards.map
+        shares: dict[int, _Share] = {}
+        for position, shard in enumerate(map(shard_map.shard_of, ids)):
+            shares.setdefault(shard.number, _Share(shard, [])).positions.append(position)
+        return [shares[number] for number in sorted(shares)]
+
+    async def _call(self, shard: Shard, name: str, *arguments: Any) -> tuple[Instance, int]:
+        assert self._shards is not None
+        send = partial(self._shards.network.send, name=name, arguments=arguments)
+        return await self._shards.reach(shard, send, writes=False)
+
+    def _basis(self, instance: Instance | None, since: int, ids: list[str]) -> Basis:
+        if instance is None:
+            return Basis(self._opened.name, self._opened.group_id, self._server.state.node_tag, since, ids)
+        return Basis(instance.name, instance.group_id, instance.node, since, ids)
+
+
+def _outdated_too_often() -> ConcurrencyError:
+    return ConcurrencyError(f"other cluster-wide writes came first in each of {limits.UPDATE_TRIES_MAX} attempts")
+
+
+async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
+    """Return a raft index as of which no transaction has deleted one of the documents."""
+    since = await opened.holds.apply_agreed()
+    deleted = await gil.run(len(seen) > limits.GIL_STEP_ITEMS, partial(opened.holds.deleted_among, seen))
+    if deleted:
+        raise ClusterTransactionConcurrency(
+            "Failed to execute cluster transaction due to the following issues: "
+            f"document '{deleted[0]}' was deleted after it had been loaded",
+            [{"Id": id, "Type": "Document", "Expected": 0, "Actual": 0} for id in deleted],
+        )
+    return since
+
+
+async def catch_up_with_cluster(request: Request) -> None:
+    """Return when the database of a request has all transactions that were committed before the request came."""
+    if not request.database_name or not request.may(Permission.READ):
+        return
+    server, name = request.server, request.database_name.lower()
+    await server.state.driver.read_barrier()
+    index = server.state.raft_index
+    shard_map = server.state.sharded.get(name)
+    if shard_map is not None and shard_map.name.lower() == name:
+        if await is_supported(server.state):  # older nodes do not take the call
+            shards = Shards(server.sharding.network, name)
+            await shards.retrying(partial(_catch_up_shards, shards, index))
+    elif (opened := server.databases.look_up(name)[0]) is not None:  # one that is loaded later catches up then
+        await opened.holds.catch_up(index)
+
+
+async def _catch_up_shards(shards: Shards, index: int) -> None:
+    async def catch_up(shard: Shard) -> None:
+        with suppress(ShardUnavailable):  # a request that needs this shard fails by itself
+            await shards.call(shard, CATCH_UP_CALL, index)
+
+    reachable = [shard for shard in shards.map.shards if any(map(shards.network.is_reachable, shard.members))]
+    await together(map(catch_up, reachable))
+
+
+def register_calls(server: Server) -> None:
+    """Let the node that proposes a transaction have it checked by the other shards."""
+
+    async def hold(opened: OpenDatabase, id: str, index: int, sent_part: Any) -> int:
+        part = msgspec.convert(sent_part, Part)
+        return await opened.holds.take(id, index, await gil.run(part.is_large, part.batch))
+
+    calls = server.sharding.calls
+    calls.register(CATCH_UP_CALL, lambda opened, index: opened.holds.catch_up(index))
+    calls.register(HOLD_CALL, hold)
+    calls.register(END_HOLD_CALL, lambda opened, id, index: opened.holds.end(id, index), Needs.OPEN)
+    calls.register(DELETED_CALL, _refuse_deleted)

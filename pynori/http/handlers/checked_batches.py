@@ -1,0 +1,141 @@
+"""Cluster-wide batches with the checks of an ordinary one: expected change vectors, and documents that are only read.
+
+The batch is refused for whatever the writer would refuse, as of a moment after the request came. An error says that
+nothing is stored, except for OutcomeNotKnown and TimeoutExpired. After those, or after a lost response, the client
+sends the same request with `settle`, which repeats the result or makes sure that the batch never commits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Sequence
+from functools import partial
+from typing import Any
+
+from pynori.cluster.model.compare_exchange import Basis
+from pynori.documents.database import Batch, CommandResult
+from pynori.documents.patch import CheckCommand
+from pynori.documents.wire import CHECKED_MODE, SETTLE_KEY, UNKNOWN_MODE
+from pynori.errors import BadRequest, InvalidArgument, PynoriError, TimeoutExpired, with_our_errors
+from pynori.http.batch.agreement import Agreement, is_supported
+from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response
+from pynori.http.handlers import cluster_batches
+from pynori.http.handlers.cluster_batches import DOCUMENT_COMMANDS, is_long_request
+from pynori.runtime.scheduling import gil
+from pynori.server.parts.cluster_transactions import Outcome, Seen
+
+
+async def post(request: Request, given: Sequence[AnyCommand]) -> Response:
+    """Check a batch and have the cluster agree on it. One that writes nothing is only checked."""
+    state = request.server.state
+    await state.driver.read_barrier()
+    if not await is_supported(state):
+        raise BadRequest(f"{UNKNOWN_MODE} until all nodes are known to run version 0.4.0, got '{CHECKED_MODE}'")
+    is_long = is_long_request(request)
+    checks, commands = await gil.run(is_long, partial(_separate, given))
+    batch = _CheckedBatch(request, checks, commands)
+    index, applied = await (batch.settle() if request.flag(SETTLE_KEY) else batch.commit())
+    return await gil.run(is_long, partial(_answer, commands, index, applied))
+
+
+def _separate(given: Sequence[AnyCommand]) -> tuple[list[CheckCommand], list[AnyCommand]]:
+    checks = [check for command in given if isinstance(command, CheckReads) for check in command.steps()]
+    return checks, [command for command in given if not isinstance(command, CheckReads)]
+
+
+class _CheckedBatch:
+    """One request."""
+
+    def __init__(self, request: Request, checks: list[CheckCommand], commands: list[AnyCommand]) -> None:
+        self._request = request
+        self._opened = request.open_database()
+        self._transactions = request.server.state.transactions
+        self._is_long = is_long_request(request)
+        self._agreement = Agreement(request.server, self._opened, self._is_long)
+        self._checks = checks
+        self._commands = commands
+        self._writes: list[Put | Delete] = []
+        self._documents: list[dict[str, Any]] = []  # what the cluster gets of each of those
+        self._index = 0  # of the transaction, once it is known to be committed
+
+    async def commit(self) -> Outcome:
+        """Commit the batch, and return its results when the instances that have checked it have applied it."""
+        if not self._commands:
+            await self._agreement.hold([check.id for check in self._checks], self._make_trial)
+            await self._agreement.end_holds(0)
+            return self._request.server.state.raft_index, []
+        proposal = await cluster_batches.admit(self._request, self._commands)
+        self._documents = proposal.documents
+        ids = await gil.run(self._is_long, self._prepare)
+        return await self._apply(self._agree(ids, proposal.values))
+
+    async def settle(self) -> Outcome:
+        """Return the results of the request's first attempt. Raises RequestIdExpired if that never commits."""
+        request = self._request
+        if not (request_id := request.raft_request_id()):
+            raise InvalidArgument(f"'{SETTLE_KEY}' needs the raft-request-id of the first request")
+        self._index = await self._transactions.settle(request_id)
+
+        async def agreed() -> int:
+            return self._index
+
+        _, names, beside = await gil.run(self._is_long, partial(cluster_batches.survey, self._commands))
+        self._documents = (await cluster_batches.make_proposal(request, self._commands, names, beside)).documents
+        return await self._apply(agreed())
+
+    def _prepare(self) -> list[str]:
+        """Return the ids of the checks and then of the writes. The bases take the place of the documents' guards."""
+        self._writes = [command for command in self._commands if isinstance(command, DOCUMENT_COMMANDS)]
+        for command, document in zip(self._writes, self._documents, strict=True):
+            command.id = document["id"]
+            document["guard"] = None
+        return [check.id for check in self._checks] + [document["id"] for document in self._documents]
+
+    @with_our_errors
+    def _make_trial(self, positions: Sequence[int]) -> Batch:
+        trial = Batch()
+        for position in positions:
+            if position < len(self._checks):
+                trial.check(self._checks[position].id, self._checks[position].change_vector)
+            else:
+                self._writes[position - len(self._checks)].add(trial)
+        return trial
+
+    async def _agree(self, ids: list[str], values: list[dict[str, Any]]) -> int:
+        request_id = self._request.raft_request_id()
+
+        async def propose(bases: Sequence[Basis]) -> int:
+            name = self._request.database_name
+            return await self._transactions.propose_on(bases, name, values, self._documents, request_id)
+
+        try:
+            self._index = await self._agreement.commit_checked(ids, self._make_trial, propose)
+        except PynoriError:
+            self._index = self._transactions.index_of(request_id)  # a proxy may have repeated the request
+            if not self._index:
+                raise
+        return self._index
+
+    async def _apply(self, agreement: Awaitable[int]) -> Outcome:
+        try:
+            outcome = await cluster_batches.apply_here(self._opened, agreement, self._documents, self._is_long)
+        except PynoriError as error:
+            if not self._index or isinstance(error, TimeoutExpired):
+                raise
+            raise TimeoutExpired(f"the transaction is committed, but it is not applied yet: {error}") from error
+        await self._agreement.end_holds(self._index)
+        return outcome
+
+
+def _answer(commands: Sequence[AnyCommand], index: int, applied: Sequence[CommandResult | Seen]) -> Response:
+    return cluster_batches.answer(commands, index, [_without_later_vector(result, index) for result in applied])
+
+
+def _without_later_vector(result: CommandResult | Seen, index: int) -> CommandResult | Seen:
+    """Leave out the change vector of a later version. The client would take that version for its own."""
+    if not isinstance(result, Seen):
+        return result
+    entries = result.change_vector.split(", ")
+    is_own = len(entries) == 2 and any(entry.startswith(f"TRXN:{index}-") for entry in entries)
+    return result if is_own else Seen(result.id, result.is_delete, "")
