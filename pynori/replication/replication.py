@@ -256,7 +256,7 @@ class Replication:
 
     def _count_confirmed(self, etag: int, is_unreplaced: Callable[[], bool], origin: str) -> int:
         confirmed = {origin}
-        passed = set()  # those that are beyond the etag, but in the middle of the stream
+        passed: set[str] = set()  # those that are beyond the etag, but in the middle of the stream
         for link in self._outgoing.values():
             if link.destination.is_internal and link.accepted >= etag:
                 (confirmed if link.complete >= etag else passed).add(link.destination.name)
