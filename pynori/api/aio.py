@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator, Sequence
 from functools import partial
 from types import UnionType
 from typing import Any, Self, TypeVar, overload
@@ -102,6 +102,7 @@ class AsyncDatabase:
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
+        consumers: Sequence[str] | None = None,
     ) -> AsyncSubscription[T]: ...
     @overload
     def subscribe(
@@ -115,6 +116,7 @@ class AsyncDatabase:
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
+        consumers: Sequence[str] | None = None,
     ) -> AsyncSubscription[Any]: ...
     @like(Database.subscribe)
     def subscribe(
@@ -128,9 +130,12 @@ class AsyncDatabase:
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
+        consumers: Sequence[str] | None = None,
     ) -> AsyncSubscription[Any]:
         source = source.sync if isinstance(source, AsyncCollection) else source
-        define = partial(self.sync.subscribe, name, source, condition, deletions=deletions, start=start)
+        define = partial(
+            self.sync.subscribe, name, source, condition, deletions=deletions, start=start, consumers=consumers
+        )
         return AsyncSubscription(
             self._calls, partial(define, batch_size=batch_size, strategy=strategy, timeout=timeout)
         )

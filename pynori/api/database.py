@@ -211,6 +211,7 @@ class Database(Closing):
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
+        consumers: Sequence[str] | None = None,
     ) -> Subscription[T]: ...
     @overload
     def subscribe(
@@ -224,6 +225,7 @@ class Database(Closing):
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
+        consumers: Sequence[str] | None = None,
     ) -> Subscription[Any]: ...
     def subscribe(
         self,
@@ -236,6 +238,7 @@ class Database(Closing):
         batch_size: int = 256,
         strategy: Strategy = "concurrent",
         timeout: float | None = None,
+        consumers: Sequence[str] | None = None,
     ) -> Subscription[Any]:
         """Return a worker of a durable subscription: `for batch in db.subscribe("invoices", Order, "total > 100")`.
 
@@ -254,24 +257,37 @@ class Database(Closing):
                 until they have gone, `"exclusive"` fails, and `"take_over"` stops them.
             timeout: Stop after this many seconds without a batch. `0` stops when no documents are left, and `None`
                 waits forever, also for servers that are down.
+            consumers: The names of the tokens and certificates that alone may consume it. `None` keeps the present
+                ones, and an empty list admits every reader.
 
         Raises:
+            Forbidden: The subscription names other consumers. A worker gets this in the loop.
             InvalidQuery: The condition is malformed, or not allowed in a subscription.
             SubscriptionInUse: In the loop: another worker has the subscription.
             SubscriptionClosed: In the loop: the subscription is disabled, or its workers were dropped.
             SubscriptionDoesNotExist: In the loop: the subscription does not exist.
         """
-        from pynori.api.subscriptions import Subscription, check_unfiltered, define, divided_condition
+        from pynori.api.subscriptions import (
+            Subscription,
+            check_unfiltered,
+            define,
+            divided_condition,
+            list_consumers,
+            set_consumers,
+        )
 
+        consumer_names = list_consumers(consumers)
         if source is None:
             if not isinstance(condition, str) or condition or deletions or start != "beginning":
                 raise InvalidArgument("condition, deletions and start need a source, such as a collection name")
             check_unfiltered(self.connected, name)
+            set_consumers(self.connected, name, consumer_names)
             return Subscription(self.connected, name, DICTS, batch_size, strategy, timeout)
         collection = source if isinstance(source, Collection) else self.collection(source)
         text, accepts = divided_condition(collection.documents, condition)
         subscription = Subscription(self.connected, name, collection.model, batch_size, strategy, timeout, accepts)
-        define(self.connected, name, text, deletions, start)
+        define(self.connected, name, text, deletions, start, consumer_names)
+        set_consumers(self.connected, name, consumer_names)
         return subscription
 
     def subscriptions(self) -> list[SubscriptionState]:

@@ -124,6 +124,18 @@ def test_the_definition_in_a_dump_has_the_consumers(node: Node) -> None:
     ]
 
 
+def test_python_sets_consumers(node: Node) -> None:
+    """A worker that does not name them keeps them."""
+    admin = node.bearer(plain="Admin")
+    with open_as(node, admin, "plain") as db:
+        db.subscribe("python", "Notes", consumers=["mailer"])
+        with pytest.raises(errors.Forbidden):
+            list(db.subscribe("python", "Notes", timeout=0))
+        with pytest.raises(errors.InvalidArgument):
+            db.subscribe("python", consumers="mailer")
+        assert len(list(db.subscribe("python", consumers=[], timeout=0))) == 1
+
+
 def test_the_command_line_sets_consumers(tmp_path) -> None:
     """A folder keeps them."""
     folder = str(tmp_path / "shop")
