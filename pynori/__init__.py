@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from pynori.api.batch import Batch
     from pynori.api.collection import Collection
     from pynori.api.computed import Computed
+    from pynori.api.conflicts import ConflictedDocument, ConflictVersion
     from pynori.api.database import Database
     from pynori.api.document import Document
     from pynori.api.extensions import Attachment, Attachments, Counters, Entries, IndexState, Revision, TimeSeries
@@ -58,6 +59,7 @@ __all__ = [  # noqa: RUF022
     "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
     "Subscription", "SubscriptionBatch", "SubscriptionItem", "SubscriptionState",
     "Attachments", "Attachment", "Counters", "TimeSeries", "Entries", "Revision", "IndexState",
+    "ConflictedDocument", "ConflictVersion",
     "AsyncDatabase", "AsyncCollection", "AsyncBatch", "AsyncSession", "AsyncLazy", "AsyncWatch",
     "AsyncSelection", "AsyncAttachments", "AsyncCounters", "AsyncTimeSeries",
     "AsyncSubscription", "AsyncSubscriptionBatch",
@@ -69,7 +71,7 @@ _MODULES = {
     "snapshot": "Scan Snapshot", "watch": "Change Watch", "records": "WriteResult", "models": "register_type",
     "aio_parts": "AsyncAttachments AsyncCounters AsyncSelection AsyncTimeSeries", "mapping.vector": "Vector",
     "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
-    "schemas": "SchemaReport schema_of",
+    "schemas": "SchemaReport schema_of", "conflicts": "ConflictedDocument ConflictVersion",
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",
     "querying.aggregates": "Aggregate Avg Count Max Min Sum", "computed": "Computed",
     "subscriptions": "Subscription SubscriptionBatch SubscriptionItem SubscriptionState "

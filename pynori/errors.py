@@ -385,7 +385,7 @@ class ClusterTransactionConcurrency(Conflict):
 
 
 class DocumentConflict(Conflict):
-    """The document has several versions in conflict."""
+    """The document has several versions in conflict. See `Database.conflict` and `Database.resolve_conflict`."""
 
     wire_name = RAVEN + "Documents.DocumentConflictException"
     code = "document_conflict"
@@ -888,7 +888,8 @@ def from_engine(error: engine.EngineError) -> PynoriError:
     from pynori_core import base as engine
 
     if isinstance(error, engine.ConflictError):
-        ours: PynoriError = DocumentConflict(str(error), error.document_id, error.offset)
+        advice = "In Python, see db.conflict() and db.resolve_conflict()."
+        ours: PynoriError = DocumentConflict(f"{str(error).rstrip('.')}. {advice}", error.document_id, error.offset)
     elif (refusal := getattr(error, "refusal", 0)) in REFUSALS:
         ours = REFUSALS[refusal](str(error))
     elif isinstance(error, engine.ConcurrencyError):

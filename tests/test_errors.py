@@ -29,7 +29,8 @@ def test_engine_errors_become_ours(kind: type[engine.EngineError]) -> None:
     """Each of the engine's errors has one of ours with the same words, and stays attached as its cause."""
     original = kind("page 41")
     ours = errors.from_engine(original)
-    assert str(ours) == "page 41" and ours.__cause__ is original
+    advice = ". In Python, see db.conflict() and db.resolve_conflict()." if kind is engine.ConflictError else ""
+    assert str(ours) == "page 41" + advice and ours.__cause__ is original
     assert (type(ours) is errors.InternalError) == (kind is engine.InvariantError)
 
 

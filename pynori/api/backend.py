@@ -29,6 +29,7 @@ from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.documents.wire import ChangePage, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
+    DocumentConflict,
     DuplicateValue,
     InvalidArgument,
     LimitExceeded,
@@ -211,6 +212,10 @@ class Operations(Protocol):
         """The statistics of an index as a server gives them, with its `Errors`."""
 
     def reset_index(self, name: str) -> None: ...
+    def conflicted_ids(self, skip: int, limit: int) -> list[str]: ...
+    def conflict_versions(self, id: str) -> list[tuple[bytes | None, str, str, str]]:
+        """Return the JSON, change vector, time and collection of each version. A deletion has no JSON."""
+
     def counters(self, id: str) -> dict[str, int]: ...
     def add_to_counter(self, id: str, name: str, delta: int) -> int: ...
     def delete_counter(self, id: str, name: str) -> None: ...
@@ -352,7 +357,10 @@ class Backend(ABC):
         versions = {command.id: command.expected for command in transaction.commands if command.expected}
         if not (versions := transaction.checks | versions):  # as in a write, a failed check is reported first
             return
-        texts = msgspec.json.decode(self.ask_latest(Load(tuple(versions))), type=_Loaded).results
+        try:
+            texts = msgspec.json.decode(self.ask_latest(Load(tuple(versions))), type=_Loaded).results
+        except DocumentConflict:  # the transaction may be its resolution
+            return
         documents = [ReceivedDocument.of(text) for text in texts if len(text) > len(b"null")]
         current = {folded(document.id): document.change_vector for document in documents}
         for id, expected in versions.items():

@@ -32,6 +32,7 @@ from pynori.limits import SESSION_REQUESTS_MAX
 if TYPE_CHECKING:
     from pathlib import Path
 
+    from pynori.api.conflicts import ConflictedDocument
     from pynori.api.extensions import IndexState
     from pynori.api.hooks import Hooks
     from pynori.api.page import Page
@@ -347,6 +348,32 @@ class Database(Closing):
     ) -> Written:  # fmt: skip
         """Change part of a document in any collection, as `Collection.update` does, and return the write result."""
         return self._documents.update(id, change, fields, expected_change_vector)[0]
+
+    def conflicts(self, *, skip: int = 0, limit: int = 100) -> list[str]:
+        """Return the ids of documents that are in conflict, in order. Queries and counts leave such documents out."""
+        from pynori.api import conflicts
+
+        return conflicts.list_ids(self.connected, skip, limit)
+
+    def conflict(self, id: str) -> ConflictedDocument | None:
+        """Return the versions of a document that is in conflict, or `None` if it is not."""
+        from pynori.api import conflicts
+
+        return conflicts.read(self.connected, id)
+
+    def resolve_conflict(self, conflict: ConflictedDocument, value: Any) -> Written:
+        """Replace the versions of a document with one value, unless they have changed since they were read.
+
+        Args:
+            conflict: A result of `conflict`.
+            value: The new document, as for `put`, or `None` to delete it.
+
+        Raises:
+            ConcurrencyError: Another version has arrived, or the conflict is resolved already. Nothing is written.
+        """
+        from pynori.api import conflicts
+
+        return conflicts.resolve(self.connected, conflict, value)
 
     def batch(self) -> Batch:
         """Start a batch: puts and deletes that are committed as one transaction at the end of a `with` block."""

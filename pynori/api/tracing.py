@@ -24,7 +24,7 @@ from pynori.runtime.clock import SystemClock
 
 _TRACED = {
     "database.Database": "get get_json query put update delete transaction put_index delete_index backup "
-    "__len__ __contains__",
+    "__len__ __contains__ conflicts conflict resolve_conflict",
     "aio.AsyncDatabase": "transaction",  # its other methods call those of Database
     "collection.Collection": "get get_versioned get_many query count put insert upsert put_many update increment "
     "delete migrate revisions __len__ __contains__",

@@ -25,7 +25,7 @@ from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import read_answer, received
 from pynori.api.values import moment_of, to_json
 from pynori.documents.wire import UNIQUE_PREFIX, unique_mark
-from pynori.errors import DuplicateValue, InvalidArgument, RequestTimeout
+from pynori.errors import DocumentConflict, DuplicateValue, InvalidArgument, RequestTimeout
 
 NAME_LENGTH_MAX = 100  # of the part of an index name that spells the collection and the fields
 
@@ -128,7 +128,10 @@ def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[st
     """
     if not all(command.expected for command, _, _ in writes):
         return False
-    texts = read_answer(backend.ask([Load(tuple(command.id for command, _, _ in writes))])[0]).results
+    try:
+        texts = read_answer(backend.ask([Load(tuple(command.id for command, _, _ in writes))])[0]).results
+    except DocumentConflict:  # a document in conflict has no values, so its resolution claims them
+        return False
     versions = {(folded(each.id), each.change_vector): each.json for each in map(received, texts) if each}
     for command, rules, members in writes:
         stored = versions.get((folded(command.id), command.expected or ""))

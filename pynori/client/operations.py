@@ -15,6 +15,7 @@ from pynori import limits
 from pynori.api.options import Options
 from pynori.api.results import read_answer
 from pynori.client import writes
+from pynori.client.conflicts import versions_of
 from pynori.client.discovery import not_reachable, read_addresses, tls_for
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
@@ -131,6 +132,13 @@ class ServerOperations:
 
     def reset_index(self, name: str) -> None:
         self._send("RESET", "/indexes", name=name)
+
+    def conflicted_ids(self, skip: int, limit: int) -> list[str]:
+        page = self._send("GET", "/replication/conflicts", start=skip, pageSize=limit).json()
+        return [conflict["Id"] for conflict in page["Results"]]
+
+    def conflict_versions(self, id: str) -> list[tuple[bytes | None, str, str, str]]:
+        return versions_of(self._send("GET", "/replication/conflicts", docId=id).body)
 
     # ---- counters, attachments, revisions and time series
 

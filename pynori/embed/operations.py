@@ -6,6 +6,7 @@ Each imports what it needs, so that opening a database stays quick.
 from __future__ import annotations
 
 import math
+import sys
 import threading
 import warnings
 from collections.abc import Callable, Iterator
@@ -16,7 +17,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
-from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
+from pynori_core.documents import (
+    Batch,
+    CommandResult,
+    DocumentSnapshot,
+    DocumentStore,
+    conflict_versions,
+    conflicted_ids,
+)
 
 from pynori import limits
 from pynori.api.options import Options
@@ -33,6 +41,8 @@ PROBE_TEXT = "This is a test."
 
 
 class OpenFiles(Protocol):
+    store: DocumentStore
+
     @property
     def has_parts(self) -> bool: ...
     def parts(self) -> EmbeddedParts: ...
@@ -117,6 +127,19 @@ class HeldOperations:
     def change_subscription(self, action: str, options: dict[str, Any]) -> None:
         parts = self._held.parts()
         parts.on_loop(lambda: parts.workers().change(action, options))
+
+    # ---- conflicts, which an imported dump or a server's folder may have
+
+    @with_our_errors
+    def conflicted_ids(self, skip: int, limit: int) -> list[str]:
+        return conflicted_ids(self._held.store, "", min(skip + limit, sys.maxsize))[skip:] if limit else []
+
+    @with_our_errors
+    def conflict_versions(self, id: str) -> list[tuple[bytes | None, str, str, str]]:
+        return [
+            (version.json, version.change_vector, version.last_modified, version.collection)
+            for version in conflict_versions(self._held.store, id)
+        ]
 
     # ---- indexes
 

@@ -1,0 +1,115 @@
+"""Documents in conflict: their versions, and a resolution that overwrites only the versions that its caller has seen.
+
+A resolution is an ordinary conditional write. It expects the union of the versions' change vectors, which the engine
+accepts only while no other version has arrived.
+"""
+
+from __future__ import annotations
+
+from functools import reduce
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+
+import pynori
+from pynori.api.backend import Command, Connected, Transaction
+from pynori.api.batch import plain_id, put_command
+from pynori.api.document import Document
+from pynori.api.models import DICTS
+from pynori.api.records import ReceivedDocument
+from pynori.errors import ConcurrencyError, DocumentConflict, InvalidArgument
+
+if TYPE_CHECKING:
+    from pynori.api.records import Written
+
+
+class ConflictVersion(NamedTuple):
+    """One of the concurrent versions of a document.
+
+    Attributes:
+        value: The document, or `None` if this version is a deletion.
+        change_vector: The version.
+        last_modified: The time of the write, in ISO 8601 format.
+        collection: The document's collection.
+    """
+
+    value: Document | None
+    change_vector: str
+    last_modified: str
+    collection: str
+
+
+class ConflictedDocument(NamedTuple):
+    """A document that was changed on several nodes at once, as returned by `Database.conflict`.
+
+    Attributes:
+        id: The document id.
+        versions: Its versions, oldest first.
+    """
+
+    id: str
+    versions: list[ConflictVersion]
+
+
+def list_ids(database: Connected, skip: int, limit: int) -> list[str]:
+    if skip < 0 or limit < 0:
+        raise InvalidArgument(f"skip and limit must not be negative, got {skip} and {limit}")
+    return database.backend.operations.conflicted_ids(skip, limit)
+
+
+def read(database: Connected, id: str) -> ConflictedDocument | None:
+    if not plain_id(id):
+        return None
+    versions = []
+    for text, change_vector, last_modified, collection in database.backend.operations.conflict_versions(id):
+        stored = None if text is None else ReceivedDocument(id, change_vector, collection, last_modified, "", text)
+        value = None if stored is None else DICTS.read(stored)
+        versions.append(ConflictVersion(value, change_vector, last_modified, collection))
+    versions.sort(key=lambda version: (version.last_modified, version.change_vector))
+    return ConflictedDocument(id, versions) if versions else None
+
+
+def resolve(database: Connected, conflict: ConflictedDocument, value: Any) -> Written:
+    """Replace the versions of a conflict with a value, or with a deletion. Raises: ConcurrencyError."""
+    if not isinstance(conflict, ConflictedDocument) or not conflict.versions:
+        raise InvalidArgument(f"conflict must be a result of Database.conflict(), got {conflict!r:.60}")
+    command = _command_for(conflict, value, database.backend.is_local)
+    _require_versions(database, conflict)  # a rule's resolution has the same union
+    try:
+        return _write(database, command)
+    except DocumentConflict:
+        _require_versions(database, conflict)
+        raise
+
+
+def _write(database: Connected, command: Command) -> Written:
+    """Write a resolution to one node, also with `cluster_wide`. Only a node knows which versions it has received."""
+    if not (database.options.cluster_wide and database.backend.is_remote):
+        return database.write(Transaction([command]))[0]
+    database.refuse_in_transaction([command.id])
+    database.declare()
+    options = msgspec.structs.asdict(msgspec.structs.replace(database.options, cluster_wide=False))
+    with pynori.open(database.backend.location, **options) as plain:
+        return plain.connected.write(Transaction([command]))[0]
+
+
+def _command_for(conflict: ConflictedDocument, value: Any, is_local: bool) -> Command:
+    from pynori_core.documents import merge_vectors
+
+    union = reduce(merge_vectors, (version.change_vector for version in conflict.versions))
+    if value is None:
+        return Command(conflict.id, None, union)
+    command = put_command(conflict.id, value, None, union, is_local)
+    if not command.keeps_collection:
+        return command
+    latest = max(conflict.versions, key=lambda version: (version.value is not None, version.last_modified))
+    return put_command(conflict.id, value, latest.collection or None, union, is_local)
+
+
+def _require_versions(database: Connected, conflict: ConflictedDocument) -> None:
+    present = {vector for _, vector, _, _ in database.backend.operations.conflict_versions(conflict.id)}
+    if present != {version.change_vector for version in conflict.versions}:
+        raise ConcurrencyError(
+            f"the document '{conflict.id}' has other versions by now, or is resolved. Read its conflict again.",
+            document_id=conflict.id,
+        )
