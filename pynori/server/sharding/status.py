@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from typing import Any, Final
 
 from pynori.cluster.model import database_topology, sharding
@@ -79,12 +80,13 @@ async def _report(shards: Shards, group: Shard, node: str) -> Report:
 async def progress(shards: Shards, shard_map: ShardMap) -> dict[str, Any]:
     """Return how many etags of the sources the targets have received, of how many, and what the switch waits for."""
     processed = total = 0
-    try:
+    with suppress(NotReady):  # the check below names the cause
         for source in shard_map.sources:
             report = await _report(shards, source, source.members[0])
             for target in targets_of(shard_map, source):
                 processed += report.fed.get(feed_name(target, target.members[0]), 0)
                 total += report.last_etag
+    try:
         async with asyncio.timeout(REPORT_S_MAX):
             await check_nearly_current(shards, shard_map)
         waiting_for = "the switch is next"
