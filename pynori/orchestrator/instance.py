@@ -40,7 +40,7 @@ from pynori.orchestrator.decisions import (
 )
 from pynori.orchestrator.held_parts import StoredPart, copy_contents, problems_of
 from pynori.orchestrator.imports import Imports
-from pynori.orchestrator.intents import Intents
+from pynori.orchestrator.intents import Intents, LateResults
 from pynori.orchestrator.parts import Part, Split, has_many_new_ids, records_of
 from pynori.orchestrator.shards import Instance, Shards, together
 from pynori.orchestrator.standby import Copies, Progress
@@ -64,7 +64,15 @@ CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the da
 class ShardInstance:
     """The `Neighbours` of a shard's database, and what the other shards call on it. Belongs to its event loop."""
 
-    def __init__(self, database: Database, shard: Shard, shards: Shards, rand: Rand, copy_guard: CopyGuard) -> None:
+    def __init__(
+        self,
+        database: Database,
+        shard: Shard,
+        shards: Shards,
+        rand: Rand,
+        copy_guard: CopyGuard,
+        late_results: LateResults,
+    ) -> None:
         self.shards = shards
         self.shard = shard
         self.is_leaving = False  # the instance is being removed from its group, and takes no new batches
@@ -79,7 +87,7 @@ class ShardInstance:
         self._departures = departures.Departures(database, shards)
         self._succession = Succession(database, shards, self._departures)
         self.catch_up = CatchUp(database, shard, shards.network)
-        self.intents = Intents(database, self._own, self._locks, shards)
+        self.intents = Intents(database, self._own, self._locks, shards, late_results)
         self.copies = Copies(database, self._own, shards)
         self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self._admit_part)
         self.imports = Imports(database, self._own, shards, lambda batch: self._write_here(batch, False))

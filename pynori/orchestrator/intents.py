@@ -22,7 +22,11 @@ from pynori.orchestrator.held_parts import HeldPart, HeldParts, StoredPart, copy
 from pynori.orchestrator.shards import Instance, Shards
 from pynori.runtime.cache import LruCache
 
-RESULTS_KEPT: Final = 64  # of intents that were applied before their coordinator asked for it
+RESULTS_KEPT: Final = 256  # of the late results of one node
+
+# The results of intents that were applied before their coordinators asked, by the ids of the group and the transaction.
+# They belong to the node, because an instance may be opened again while its coordinator waits.
+LateResults = LruCache[tuple[str, bytes], list[bytes]]
 
 
 class Intents(HeldParts):
@@ -30,9 +34,9 @@ class Intents(HeldParts):
 
     notes_id = "sharding/intents"
 
-    def __init__(self, database: Database, own: Instance, locks: Locks, shards: Shards) -> None:
+    def __init__(self, database: Database, own: Instance, locks: Locks, shards: Shards, results: LateResults) -> None:
         super().__init__(database, own, locks, shards)
-        self._results = LruCache[bytes, list[bytes]](RESULTS_KEPT)
+        self._results = results
 
     async def prepare(self, stored: StoredPart, batch: Batch, lock: Lock) -> None:
         """Make an intent of a part, which `batch` has too. Raises PartLocked, or why the writer refuses the part."""
@@ -67,7 +71,7 @@ class Intents(HeldParts):
             async with intent.turn:
                 if id in self._held:
                     return await self._write(intent, timestamp)
-        return self._results.get(id)
+        return self._results.get((self._own.group_id, id))
 
     async def _resolve(self, intent: HeldPart) -> None:
         decision, timestamp = await find_decision(self._shards, intent.stored.transaction)
@@ -76,4 +80,4 @@ class Intents(HeldParts):
         elif decision is Outcome.GIVEN_UP:
             await self._give_up(intent)
         elif decision is Outcome.COMMITTED and (records := await self._write_late(intent, timestamp)) is not None:
-            self._results.put(intent.id, records)
+            self._results.put((self._own.group_id, intent.id), records)

@@ -21,6 +21,7 @@ from pynori.errors import DatabaseLoadFailure, PynoriError
 from pynori.limits import MIB
 from pynori.orchestrator.copy_guard import CopyGuard, CopySpace
 from pynori.orchestrator.instance import ShardInstance
+from pynori.orchestrator.intents import RESULTS_KEPT, LateResults
 from pynori.orchestrator.shards import Network, Shards
 from pynori.parts.part import Part
 from pynori.runtime.cache import LruCache
@@ -44,6 +45,7 @@ class ShardHost:
     network: Network
     rand: Rand
     copy_space: CopySpace
+    late_results: LateResults = field(default_factory=lambda: LateResults(RESULTS_KEPT))
     # Each hears of the operations of all databases, with the name of their group.
     operation_watchers: set[Callable[[str, Operation], None]] = field(default_factory=set)
 
@@ -103,7 +105,9 @@ class DatabaseShard(Part):
         assert self._host is not None, "a server gives all of its databases a host"
         shards = Shards(self._host.network, sharding.plain_name(shard.name))
         guard = CopyGuard(shard, self._state.node_tag, self._host.copy_space)
-        self.instance = self._database.neighbours = ShardInstance(self._database, shard, shards, self._host.rand, guard)
+        self.instance = self._database.neighbours = ShardInstance(
+            self._database, shard, shards, self._host.rand, guard, self._host.late_results
+        )
         self._looking = self._tasks.start(f"batches of {shard.name}", self._look(self.instance))
 
     def _detach(self) -> None:
