@@ -33,6 +33,7 @@ from pynori.replication.sides import LocalSide, Side, Standing, remote_side, ser
 from pynori.replication.verify import Report, verify
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.commands import format_group_command
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
@@ -132,7 +133,8 @@ class DatabaseReplication(Replication, Part):
                 advice = "It lacks recent changes until another member has fed it. Make sure that one can reach it."
                 found.append(Problem("old-copy", text, advice))
             else:
-                advice = f"It has caught up. To compare the members, run: pynori database verify {self._database.name}"
+                verify_command = format_group_command("verify", self._database.name)
+                advice = f"It has caught up. To compare the members, run: {verify_command}"
                 found.append(Problem("old-copy", text, advice, severity=Severity.HINT))
         return found
 
