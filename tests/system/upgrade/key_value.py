@@ -11,7 +11,7 @@ from collections.abc import Collection
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from pynori import kv
+from pynori import __version__, kv
 from pynori.errors import UpgradeRequired
 from pynori.rpc import messages, methods
 from pynori.rpc.status import RpcError
@@ -24,10 +24,11 @@ WAIT_S = 60
 # For each line, this takes the named lock and prints its token or 0, or releases it and prints "released".
 _LOCKING_CLIENT = """
 import sys
+import pynori
 from pynori import kv
+assert pynori.__version__ != sys.argv[2]
 locks = {}
 with kv.connect(sys.argv[1]) as client:
-    assert not hasattr(client, "namespace")
     for line in sys.stdin:
         verb, key, timeout = line.split()
         if verb == "acquire":
@@ -43,7 +44,7 @@ class ReleaseClient:
     """The Python client of the release, in a process of its own."""
 
     def __init__(self, scenario: KeyValueScenario, addresses: str, environment: dict[str, str]) -> None:
-        command = [sys.executable, "-P", "-c", _LOCKING_CLIENT, addresses]
+        command = [sys.executable, "-P", "-c", _LOCKING_CLIENT, addresses, __version__]
         self._process = scenario.closers.enter_context(
             subprocess.Popen(
                 command, env=os.environ | environment, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -62,8 +63,10 @@ class ReleaseClient:
 
 
 class KeyValueChecks:
-    def __init__(self, scenario: KeyValueScenario, release_environment: dict[str, str]) -> None:
+    def __init__(self, scenario: KeyValueScenario, release_environment: dict[str, str], has_namespaces: bool) -> None:
+        """has_namespaces: the release has them. Otherwise they must be refused until the last node is upgraded."""
         self._scenario = scenario
+        self._has_namespaces = has_namespaces
         self._nodes = list(scenario.running)
         addresses = ",".join(map(scenario.rpc_address, self._nodes))
         self._client = scenario.closers.enter_context(kv.connect(addresses))
@@ -76,12 +79,18 @@ class KeyValueChecks:
         self._scenario.put_all(self._nodes, OLD_KEYS)
         self._operate("snapshot")
         self._check_locks()
-        self._scenario.expect("the client refuses a namespace", True, self._client_is_refused())
+        if not self._has_namespaces:
+            self._scenario.expect("the client refuses a namespace", True, self._client_is_refused())
 
     def check_mixed_cluster(self, upgraded: Collection[int]) -> None:
         scenario = self._scenario
         self._check_locks()
         self._check_scans_and_watches()
+        if self._has_namespaces:
+            shop = self._client.namespace("shop")
+            shop.put("a", "0")
+            scenario.expect("a namespace works", [b"a"], [entry.key for entry in shop.scan("")])
+            return
         scenario.expect("the client refuses a namespace", True, self._client_is_refused())
         request = messages.TransactRequest("early", puts=[messages.Write(b"key", b"value")])
         for node in upgraded:

@@ -1,9 +1,9 @@
 """Upgrades three real nodes of the last release as docs/upgrading.md says, while clients work; `ci/upgrade`.
 
-No request of RavenDB's client or of `pynori.open` may fail, and every acknowledged write must be on every node in the
-end. So must every acknowledged key; an ETL task and a subscription of the release must deliver every write. Instances
-are removed between nodes of both versions, without a command that would stop an old one. `key_value.py` has the
-checks of locks, scans, watches, namespaces and snapshots across the versions.
+No request of RavenDB's client or of `pynori.open` may fail, cluster-wide or not, and every acknowledged write must be
+on every node in the end. So must every acknowledged key; an ETL task and a subscription of the release must deliver
+every write. Instances are removed between nodes of both versions, without a command that would stop an old one.
+`key_value.py` has the checks of locks, scans, watches, namespaces and snapshots across the versions.
 """
 
 from __future__ import annotations
@@ -29,8 +29,8 @@ from tests.system.kv_service.nodes import KeyValueScenario
 from tests.system.scenarios.scenario import ROOT, Refused, Scenario
 from tests.system.upgrade.key_value import KeyValueChecks
 
-RELEASE_COMMITS = {"0.2.0": "7c15a76f"}  # by version
-LAST_RELEASE = "0.2.0"
+RELEASE_COMMITS = {"0.2.0": "7c15a76f", "0.3.0": "24e050f1"}  # by version
+LAST_RELEASE = "0.3.0"
 NODES = (1, 2, 3)
 DB = "Shop"
 WAIT_S = 90
@@ -57,9 +57,11 @@ class MixedScenario(KeyValueScenario):
         del self.environments[node]
         self.start(node)
 
+    def version(self, node: int) -> str:
+        return self.ask(node, "GET", "/build/version")["PynoriVersion"]
+
     def is_new(self, node: int) -> bool:
-        """Return whether a node has a route that the release lacks."""
-        return any(route["Path"] == "/admin/cluster/node/locate" for route in self.ask(node, "GET", "/debug/routes"))
+        return self.version(node) == pynori.__version__
 
 
 class Load:
@@ -76,9 +78,12 @@ class Load:
         self.counts: Counter[str] = Counter()
         self._stop = threading.Event()
         self._db = scenario.closers.enter_context(pynori.open([f"{scenario.url(node)}/{DB}" for node in NODES]))
+        urls = [f"{scenario.url(node)}/{DB}" for node in NODES]
+        self._sums = scenario.closers.enter_context(pynori.open(urls, cluster_wide=True)).collection("Sums")
+        self._sums.put({"n": 0}, id="sums/1")
         # Threads that share a store may be sent to a dead node twice in a row, and fail: see docs/clients.md.
         self._saving_store, self._querying_store = self._open_store(), self._open_store()
-        calls = (self._save, self._query, self._put, self._get, self._put_key, self._subscribe)
+        calls = (self._save, self._query, self._put, self._get, self._put_key, self._subscribe, self._add)
         self._threads = [threading.Thread(target=self._repeat, args=(worker,)) for worker in calls]
         for worker in self._threads:
             worker.start()
@@ -117,6 +122,10 @@ class Load:
     def _get(self, number: int) -> None:
         assert self._db.get("orders/first") is not None
 
+    def _add(self, number: int) -> None:
+        """Increment cluster-wide, under guards at first and with checks once all nodes are upgraded."""
+        assert self._sums.increment("sums/1", n=1)["n"] == number + 1
+
     def _put_key(self, number: int) -> None:
         """Put a key, trying the nodes in turn. A node that is down refuses the call, and another must take it."""
         request = PutRequest(b"key-%d" % number, b"%d" % number)
@@ -141,9 +150,10 @@ class Load:
     def go_on(self, scenario: Scenario) -> None:
         """Wait until each kind of request has succeeded more than 30 further times."""
         before = self.counts.copy()
+        kinds = ("save", "query", "put", "get", "put_key", "add")
         scenario.wait(
             "all clients are served",
-            lambda: all(self.counts[kind] > before[kind] + 30 for kind in ("save", "query", "put", "get", "put_key")),
+            lambda: all(self.counts[kind] > before[kind] + 30 for kind in kinds),
             WAIT_S,
         )
 
@@ -265,7 +275,7 @@ def main() -> int:
     scenario = MixedScenario((given.release or build_release(given.commit)).resolve())
     try:
         prepare(scenario)
-        keys = KeyValueChecks(scenario, scenario.environments[NODES[0]])
+        keys = KeyValueChecks(scenario, scenario.environments[NODES[0]], scenario.version(NODES[0]) != "0.2.0")
         keys.prepare()
         load = Load(scenario)
         try:
