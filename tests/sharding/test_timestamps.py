@@ -9,6 +9,7 @@ from pynori.documents.database import Database, DatabaseOptions
 from tests.sharding.databases import put
 
 HOUR_TICKS = 36_000_000_000
+SKEW_TICKS = 500_000_000  # 50 seconds
 
 
 def open_accounts(db):
@@ -62,9 +63,12 @@ def test_a_write_is_not_dated_before_a_batch_whose_timestamp_came_from_a_clock_t
             now = database.next_timestamp()
             assert await write(database, "late", now - HOUR_TICKS) == format_ticks(now - HOUR_TICKS)
             assert await write(database, "ordinary") >= format_ticks(now)
-            assert await write(database, "ahead", now + HOUR_TICKS) == format_ticks(now + HOUR_TICKS)
-            assert await write(database, "later") == format_ticks(now + HOUR_TICKS)
-            assert database.next_timestamp() == now + HOUR_TICKS
+            assert await write(database, "wrong date", now + HOUR_TICKS) == format_ticks(now + HOUR_TICKS)
+            assert await write(database, "unaffected") < format_ticks(now + HOUR_TICKS)
+            ahead = database.next_timestamp() + SKEW_TICKS
+            assert await write(database, "ahead", ahead) == format_ticks(ahead)
+            assert await write(database, "later") == format_ticks(ahead)
+            assert database.next_timestamp() == ahead
         finally:
             await database.close()
 

@@ -81,9 +81,9 @@ cdef uint64_t writer_next_timestamp(Writer* writer) noexcept nogil:
 cdef void writer_choose_timestamp(Writer* writer, uint64_t agreed) noexcept nogil:
     """Choose the timestamp of a user transaction: the one that several shards have agreed on, or else the present.
 
-    An agreed one may come from a clock that is ahead. No later write gets an earlier one.
+    An agreed one may come from a clock that is ahead. No later write gets an earlier one, unless that is a wrong date.
     """
-    if unlikely(agreed > writer.now):
+    if unlikely(writer.now < agreed <= writer.now + CLOCK_LEAD_TICKS_MAX):
         atomic_store64(&writer.timestamp_min, max64(writer.timestamp_min, agreed))
     writer.timestamp = agreed or max64(writer.now, writer.timestamp_min)
 
