@@ -48,6 +48,30 @@ def test_a_takeover_loses_no_deletion(tmp_path: Path, monkeypatch: pytest.Monkey
     run(tmp_path, steps)
 
 
+def test_a_delayed_link_releases_tombstones_while_writes_go_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Such a link never reaches the end of a snapshot."""
+    monkeypatch.setattr(limits, "REPLICATION_STATUS_MS", 10)
+
+    async def steps(cluster: Cluster) -> None:
+        first, second = await cluster.of(2)
+        task = {"TaskId": 1, "Name": "out", "ConnectionStringName": "copy", "MentorNode": "A"}
+        strings = {"copy": {"Database": "copy", "TopologyDiscoveryUrls": [first.server.url]}}
+        await first.server.databases.create({"DatabaseName": "copy", "Topology": {"Members": ["A"]}}, 1)
+        tasks = [task | {"DelayReplicationFor": "00:00:01"}]
+        await first.server.databases.create(
+            {"DatabaseName": "db", "ExternalReplications": tasks, "RavenConnectionStrings": strings}, 2
+        )
+        sender, standby = (node.server.databases.find("db").database for node in (first, second))
+
+        async def write_until_released() -> bool:
+            await sender.put(f"later/{sender.last_etag}", b"{}")
+            return 3 <= standby.tombstones.etag_max < standby.last_etag
+
+        await until(write_until_released, WAIT_S)
+
+    run(tmp_path, steps)
+
+
 def test_the_first_status_waits_for_a_node_that_is_down(tmp_path: Path) -> None:
     """It may be of the first release, which stops at a command that it does not know."""
 

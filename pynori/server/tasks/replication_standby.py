@@ -69,7 +69,7 @@ class ReplicationStandby(Part):
         self._noted = {link: self._noted.get(link, present) for link in links}
         for link in links:
             (vector, etag), id = self._noted[link], link.destination.task_id
-            if link.complete >= etag:
+            if link.accepted >= etag:  # a tombstone that the link has passed is sent, or has been replaced
                 self._noted[link] = present
                 if vector != self._delivered(id):
                     key = TaskKey(self._database.name, self._group, id)
