@@ -256,7 +256,7 @@ def _difference(difference: dict[str, Any]) -> str:
 
     name = "" if difference["Name"] is None else f" '{difference['Name']}'"
     states = "; ".join(f"{name_of(tag)}: {described(versions)}" for tag, versions in difference["Versions"].items())
-    return f"{difference['Type']} {difference['Id']}{describe_group(name)}  {states}"
+    return f"{difference['Type']} {difference['Id']}{name}  {states}"
 
 
 def _left(found: dict[str, Any], has_repaired: bool) -> list[str]:

@@ -35,7 +35,8 @@ _LONG_NUMBERS_MAX = 64  # in one document
 
 _ANNOTATIONS = frozenset((
     "$schema", "$comment", "$defs", "definitions", "title", "description", "default", "examples", "deprecated",
-    "readOnly", "writeOnly", "format", "discriminator", "nullable", "minContains", "maxContains",
+    "readOnly", "writeOnly", "format", "discriminator", "nullable", "minContains", "maxContains", "example",
+    "externalDocs", "xml", "markdownDescription", "errorMessage",
 ))  # fmt: skip
 _SIZES = ("minLength", "maxLength", "minItems", "maxItems", "minProperties", "maxProperties")
 _BOUNDS = ("minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum")

@@ -209,7 +209,9 @@ SHARDING = {
         "pynori.orchestrator.intents", "            await self._database.submit_here(note)\n", "            pass\n"
     ),
     "an intent in doubt is dropped": one("pynori.orchestrator.decisions", "[failure, *states]", "states"),
-    "a part has no standby": one("pynori.orchestrator.commit", "await self._copy_parts(attempt, own)", "pass"),
+    "a part has no standby": one(
+        "pynori.orchestrator.commit", "await self._copy_parts(attempt, own, timestamp)", "pass"
+    ),
     "a write does not wait for locks": one(
         "pynori.orchestrator.instance", "        if self._locks:\n", "        if False:\n"
     ),
