@@ -18,7 +18,7 @@ from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
 from pynori.client.writes import first_id, shape_of
-from pynori.documents.wire import CHECKED_MODE, SETTLE_KEY, UNIQUE_KEY, UNKNOWN_MODE
+from pynori.documents.wire import CHECKED_MODE, LEVELS_UNKNOWN, SETTLE_KEY, UNIQUE_KEY
 from pynori.errors import (
     BadRequest,
     NodesNotReachable,
@@ -66,7 +66,7 @@ def write(
     try:
         reply, node = batch.send_once(unique) if commands else router.send(batch.call({}))
     except BadRequest as error:
-        if _is_from_older_node(error):
+        if _refuses_mode(error):
             return None
         raise
     results = list(map(_result, commands, msgspec.json.decode(reply.body, type=_Response).results))
@@ -74,8 +74,8 @@ def write(
     return results
 
 
-def _is_from_older_node(error: PynoriError) -> bool:
-    return isinstance(error, BadRequest) and UNKNOWN_MODE in str(error)
+def _refuses_mode(error: PynoriError) -> bool:
+    return isinstance(error, BadRequest) and f"'{CHECKED_MODE}'" in str(error)
 
 
 class _Batch:
@@ -116,8 +116,8 @@ class _Batch:
             except TimeoutExpired:
                 raise
             except PynoriError as error:
-                if _is_from_older_node(error):  # so the cluster has refused the attempt too
-                    raise
+                if _refuses_mode(error) and LEVELS_UNKNOWN not in str(error):
+                    raise  # the cluster has refused the attempt too
                 if _now_ms() >= deadline_ms or router.closed.wait(limits.NODE_PROBE_MS / 1_000):
                     raise OutcomeNotKnown(f"the write may or may not be stored: {reason}. Then: {error}") from error
 

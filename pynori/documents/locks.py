@@ -57,6 +57,14 @@ class Lock:
     def has(self, key: bytes) -> bool:
         return key in self.keys or key.startswith(tuple(self.prefixes))
 
+    def overlaps(self, other: Lock) -> bool:
+        """Return whether two locks may name the same document."""
+        return not self.keys.isdisjoint(other.keys) or self._covers_part_of(other) or other._covers_part_of(self)
+
+    def _covers_part_of(self, other: Lock) -> bool:
+        prefixes = tuple(self.prefixes)
+        return bool(prefixes) and any(name.startswith(prefixes) for name in (*other.keys, *other.prefixes))
+
     def overdue_error(self) -> PynoriError:
         """Return the error for a write that has given up waiting for this lock."""
         if self.holder is Holder.CLUSTER_TRANSACTION:
@@ -102,11 +110,7 @@ class Locks:
         prefixes = tuple(wanted.prefixes)
         if prefixes:
             yield from (held for key, held in self._by_key.items() if key.startswith(prefixes))
-        for held in self._with_prefixes:
-            held_prefixes = tuple(held.prefixes)
-            is_within_held = any(name.startswith(held_prefixes) for name in (*wanted.keys, *prefixes))
-            if is_within_held or any(prefix.startswith(prefixes) for prefix in held_prefixes):
-                yield held
+        yield from filter(wanted.overlaps, self._with_prefixes)
 
     async def wait_until_free(self, wanted: Lock, deadline: float = math.inf, is_accepted: bool = False) -> None:
         """Return when no held lock is in the way. Raises ShardUnavailable or DocumentLocked.
@@ -119,7 +123,7 @@ class Locks:
 
     async def acquire(self, lock: Lock) -> None:
         """Take a lock when it is free. Writes that wait for its documents already come first, so none starves."""
-        earlier = [ended for wanted, ended in self._waiting.items() if not wanted.keys.isdisjoint(lock.keys)]
+        earlier = [ended for wanted, ended in self._waiting.items() if wanted.overlaps(lock)]
         with self._in_queue(lock):
             for ended in earlier:
                 await ended.wait()
@@ -151,7 +155,7 @@ class Locks:
     async def _wait_for(self, lock: Lock, deadline: float) -> None:
         """Wait for one lock. Nobody waits for one that is overdue, because patches would hold each other up.
 
-        A patch depends on no other node, so its lock is never overdue.
+        A patch ends within the limits of its script and its reads, so its lock is never overdue.
         """
         overdue_at = lock.taken_at + limits.SHARD_LOCK_WAIT_MS_MAX / 1_000
         if lock.holder is Holder.SHARDED_BATCH:

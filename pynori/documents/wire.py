@@ -16,9 +16,9 @@ LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
 PREFERRED_FIELD = "Pynori-Preferred-Instance"
 # A request with this header field and value is served only after all cluster-wide transactions that came before it.
 KNOWN_INDEX_FIELD, LATEST_INDEX = "Known-Raft-Index", "latest"
-CHECKED_MODE = "ClusterWideChecked"  # a `TransactionMode`: cluster-wide, with the checks of an ordinary batch
-# How a server refuses a mode, among them CHECKED_MODE before version 0.4.0. Clients look for this text.
-UNKNOWN_MODE = "'TransactionMode' must be SingleNode or ClusterWide"
+# A `TransactionMode`: cluster-wide, with the checks of an ordinary batch. Every refusal of it has its name in quotes.
+CHECKED_MODE = "ClusterWideChecked"
+LEVELS_UNKNOWN = "this node does not know whether all have it"  # ends such a refusal if another node may take the mode
 SETTLE_KEY = "settle"  # the URL parameter of a checked batch that only asks for the outcome of its first request
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.

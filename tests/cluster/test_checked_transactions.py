@@ -11,6 +11,7 @@ from pynori import errors
 from pynori.client.node import NoAnswer
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.state import cluster_state
+from pynori.documents.locks import Holder, Lock
 from pynori.server.parts import holds
 from tests.cluster.cluster_of_nodes import run
 from tests.replication.test_links import content, database, pair
@@ -180,6 +181,44 @@ def test_a_repeated_result_does_not_have_the_change_vector_of_a_later_write(tmp_
     async def steps(cluster):
         (node,) = await pair(cluster, 1)
         await asyncio.to_thread(write, node)
+
+    run(tmp_path, steps)
+
+
+def test_a_repeated_result_is_that_of_the_first_request(tmp_path):
+    def write(node):
+        with open_at(node) as db, pynori.open(f"{node.server.url}/db") as other:
+            other.put("users/1", {})
+            fail_batches(db, arrive=True, count=1)
+            assert db.put("users/1", {"n": 1}).change_vector == other.get("users/1").change_vector
+            for id, exists in (("users/1", True), ("users/1", False), ("users/2", False)):
+                fail_batches(db, arrive=True, count=1)
+                assert db.delete(id).deleted == exists, (id, exists)
+
+    async def steps(cluster):
+        (node,) = await pair(cluster, 1)
+        await asyncio.to_thread(write, node)
+
+    run(tmp_path, steps)
+
+
+def test_new_holds_do_not_overtake_a_deletion_by_prefix(tmp_path):
+    async def steps(cluster):
+        (node,) = await pair(cluster, 1)
+        locks = database(node).locks
+        first, second = (Lock.of_keys([key], Holder.CLUSTER_TRANSACTION) for key in (b"o/1", b"o/2"))
+        await locks.acquire(first)
+        deletion = Lock.of_keys([], Holder.PATCH)
+        deletion.prefixes.append(b"o/")
+        order = []
+        waits = {"deletion": locks.wait_until_free(deletion), "hold": locks.acquire(second)}
+        tasks = [asyncio.create_task(wait, name=name) for name, wait in waits.items()]
+        for task in tasks:
+            task.add_done_callback(lambda task: order.append(task.get_name()))
+        await asyncio.sleep(0)
+        locks.release(first)
+        await asyncio.wait_for(asyncio.gather(*tasks), 10)
+        assert order == ["deletion", "hold"]
 
     run(tmp_path, steps)
 

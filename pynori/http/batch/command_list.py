@@ -8,7 +8,7 @@ import msgspec
 from pynori_core.base import JsonError, bytes_of
 from pynori_core.encoding import ArrayFramer
 
-from pynori.documents.wire import CHECKED_MODE, UNKNOWN_MODE
+from pynori.documents.wire import CHECKED_MODE
 from pynori.errors import (
     BadRequest,
     InvalidArgument,
@@ -86,5 +86,5 @@ def parse(body: bytes) -> CommandList:
     if len(batch.commands) > BATCH_COMMANDS_MAX:
         raise LimitExceeded(f"the batch has more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
     if batch.transaction_mode not in (None, "SingleNode", "ClusterWide", CHECKED_MODE):
-        raise BadRequest(f"{UNKNOWN_MODE}, got '{batch.transaction_mode[:40]}'")
+        raise BadRequest(f"'TransactionMode' must be SingleNode or ClusterWide, got '{batch.transaction_mode[:40]}'")
     return batch

@@ -11,10 +11,12 @@ from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import Any
 
+from pynori.cluster.commands import levels
 from pynori.cluster.model.compare_exchange import Basis
-from pynori.documents.database import Batch, CommandResult
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Batch
 from pynori.documents.patch import CheckCommand
-from pynori.documents.wire import CHECKED_MODE, SETTLE_KEY, UNKNOWN_MODE
+from pynori.documents.wire import CHECKED_MODE, LEVELS_UNKNOWN, SETTLE_KEY
 from pynori.errors import BadRequest, InvalidArgument, PynoriError, TimeoutExpired, with_our_errors
 from pynori.http.batch.agreement import Agreement, is_supported
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Put
@@ -23,7 +25,7 @@ from pynori.http.core.response import Response
 from pynori.http.handlers import cluster_batches
 from pynori.http.handlers.cluster_batches import DOCUMENT_COMMANDS, is_long_request
 from pynori.runtime.scheduling import gil
-from pynori.server.parts.cluster_transactions import Outcome, Seen
+from pynori.server.parts.cluster_transactions import Outcome
 
 
 async def post(request: Request, given: Sequence[AnyCommand]) -> Response:
@@ -31,12 +33,19 @@ async def post(request: Request, given: Sequence[AnyCommand]) -> Response:
     state = request.server.state
     await state.driver.read_barrier()
     if not await is_supported(state):
-        raise BadRequest(f"{UNKNOWN_MODE} until all nodes are known to run version 0.4.0, got '{CHECKED_MODE}'")
+        raise _unsupported(state)
     is_long = is_long_request(request)
     checks, commands = await gil.run(is_long, partial(_separate, given))
     batch = _CheckedBatch(request, checks, commands)
     index, applied = await (batch.settle() if request.flag(SETTLE_KEY) else batch.commit())
-    return await gil.run(is_long, partial(_answer, commands, index, applied))
+    return await gil.run(is_long, partial(cluster_batches.answer, commands, index, applied))
+
+
+def _unsupported(state: ClusterState) -> BadRequest:
+    """Return the refusal of the mode. While an older node is running, no node can have proposed the batch."""
+    older = sorted(set(state.nodes_below(levels.LEVEL_5)) - set(state.away()))
+    reason = f"node {', '.join(older)} runs an older one" if older else LEVELS_UNKNOWN
+    return BadRequest(f"the transaction mode '{CHECKED_MODE}' needs version 0.4.0 on all nodes, but {reason}")
 
 
 def _separate(given: Sequence[AnyCommand]) -> tuple[list[CheckCommand], list[AnyCommand]]:
@@ -119,23 +128,12 @@ class _CheckedBatch:
 
     async def _apply(self, agreement: Awaitable[int]) -> Outcome:
         try:
-            outcome = await cluster_batches.apply_here(self._opened, agreement, self._documents, self._is_long)
+            outcome = await cluster_batches.apply_here(
+                self._opened, agreement, self._documents, self._is_long, is_checked=True
+            )
         except PynoriError as error:
             if not self._index or isinstance(error, TimeoutExpired):
                 raise
             raise TimeoutExpired(f"the transaction is committed, but it is not applied yet: {error}") from error
         await self._agreement.end_holds(self._index)
         return outcome
-
-
-def _answer(commands: Sequence[AnyCommand], index: int, applied: Sequence[CommandResult | Seen]) -> Response:
-    return cluster_batches.answer(commands, index, [_without_later_vector(result, index) for result in applied])
-
-
-def _without_later_vector(result: CommandResult | Seen, index: int) -> CommandResult | Seen:
-    """Leave out the change vector of a later version. The client would take that version for its own."""
-    if not isinstance(result, Seen):
-        return result
-    entries = result.change_vector.split(", ")
-    is_own = len(entries) == 2 and any(entry.startswith(f"TRXN:{index}-") for entry in entries)
-    return result if is_own else Seen(result.id, result.is_delete, "")

@@ -25,7 +25,7 @@ from pynori.http.batch.proposal import Proposal
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.http.handlers.identities import resolve_all_repeatably
-from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
+from pynori.limits import GIL_STEP_ITEMS, STATE_LOOP_SIZE_BYTES_MAX
 from pynori.orchestrator.shards import Shards, together
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
@@ -101,20 +101,27 @@ async def agree(request: Request, proposal: Proposal) -> int:
 
 
 async def apply_here(
-    opened: OpenDatabase, agreement: Awaitable[int], documents: list[dict[str, Any]], is_long: bool
+    opened: OpenDatabase,
+    agreement: Awaitable[int],
+    documents: list[dict[str, Any]],
+    is_long: bool,
+    is_checked: bool = False,
 ) -> Outcome:
-    """Wait for the raft index of a transaction, and return it with the results of the commands for documents."""
+    """Wait for the raft index of a transaction, and return it with the results of the commands for documents.
+
+    The results of a transaction that `is_checked` never describe a later version.
+    """
     if not documents:
         return await agreement, []
     if opened.shard.instance is None:
         index, applied = await opened.transactions.run(agreement)
         if not applied:  # it is asked for again, and was applied before
             applied = await gil.run(is_long, partial(opened.transactions.seen, documents))
-        return index, applied
+        return index, await _own_results(opened, index, applied) if is_checked else applied
     index = await agreement
     if opened.shard.instance is None:  # its conversion was cancelled meanwhile
-        return index, await results_here(opened, index, documents)
-    return index, await results_on_shards(opened.shard.instance.shards, index, documents)
+        return index, await results_here(opened, index, documents, is_checked)
+    return index, await results_on_shards(opened.shard.instance.shards, index, documents, is_checked)
 
 
 async def check_room(shards: Shards, documents: list[dict[str, Any]]) -> None:
@@ -138,21 +145,32 @@ def serve_room(opened: OpenDatabase, grows: bool) -> None:
         opened.database.check_size()
 
 
-async def results_here(opened: OpenDatabase, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
+async def _own_results(
+    opened: OpenDatabase, index: int, results: list[CommandResult | Seen]
+) -> list[CommandResult | Seen]:
+    return await gil.run(len(results) > GIL_STEP_ITEMS, partial(opened.transactions.own_results, index, results))
+
+
+async def results_here(
+    opened: OpenDatabase, index: int, documents: list[dict[str, Any]], is_checked: bool
+) -> list[CommandResult | Seen]:
     """Return the results of an agreed transaction for some documents of one instance."""
     results = await opened.transactions.results_at(index)
-    if len(results) == len(documents):
-        return results
-    return opened.transactions.seen(documents)  # the request is repeated, or another shard has held these buckets
+    if len(results) != len(documents):  # the request is repeated, or another shard has held these buckets
+        results = opened.transactions.seen(documents)
+    return await _own_results(opened, index, results) if is_checked else results
 
 
-async def results_on_shards(shards: Shards, index: int, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
+async def results_on_shards(
+    shards: Shards, index: int, documents: list[dict[str, Any]], is_checked: bool
+) -> list[CommandResult | Seen]:
     """Return the results of an agreed transaction, once each shard has applied its documents. Raises TimeoutExpired."""
     results: dict[int, CommandResult | Seen] = {}
 
     async def ask(shard: Shard, positions: list[int]) -> None:
         asked = [(documents[position]["id"], documents[position]["document"] is None) for position in positions]
-        for position, result in zip(positions, await shards.call(shard, RESULTS_CALL, index, asked), strict=True):
+        arguments = (index, asked, True) if is_checked else (index, asked)  # nodes below level 5 take only two
+        for position, result in zip(positions, await shards.call(shard, RESULTS_CALL, *arguments), strict=True):
             results[position] = CommandResult(result) if isinstance(result, bytes) else Seen(*result)
 
     async def ask_all() -> None:
@@ -173,11 +191,15 @@ async def results_on_shards(shards: Shards, index: int, documents: list[dict[str
 def register_calls(server: Server) -> None:
     """Let the node that proposes a transaction ask a shard for its room, and then for its results."""
 
-    async def results_of(opened: OpenDatabase, index: int, asked: list[tuple[str, bool]]) -> list[Any]:
-        results = await results_here(
-            opened, index, [{"id": id, "document": None if gone else ""} for id, gone in asked]
-        )
-        return [astuple(result) if isinstance(result, Seen) else result.record_bytes for result in results]
+    async def results_of(
+        opened: OpenDatabase, index: int, asked: list[tuple[str, bool]], is_checked: bool = False
+    ) -> list[Any]:
+        documents = [{"id": id, "document": None if gone else ""} for id, gone in asked]
+        results = await results_here(opened, index, documents, is_checked)
+        field_count = 4 if is_checked else 3  # nodes below level 5 do not know `has_deleted`
+        return [
+            astuple(result)[:field_count] if isinstance(result, Seen) else result.record_bytes for result in results
+        ]
 
     server.sharding.calls.register(RESULTS_CALL, results_of)
     server.sharding.calls.register(ROOM_CALL, serve_room)
@@ -221,5 +243,5 @@ def document_answer(command: Put | Delete, result: CommandResult | Seen) -> dict
     if not isinstance(result, Seen):
         return command.answer(result)
     if result.is_delete:
-        return {"Id": result.id, "Type": "DELETE", "Deleted": True, "ChangeVector": result.change_vector}
+        return {"Id": result.id, "Type": "DELETE", "Deleted": result.has_deleted, "ChangeVector": result.change_vector}
     return {"Type": "PUT", "@id": result.id, "@change-vector": result.change_vector}

@@ -21,11 +21,11 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.cluster.model.compare_exchange import GUARD_PREFIX, POSITION, Transaction
+from pynori.cluster.model.compare_exchange import GUARD_PREFIX, POSITION, Transaction, guard_index
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
-from pynori.documents.database import Batch, CommandResult, Database
+from pynori.documents.database import Batch, CommandResult, Database, StreamItem
 from pynori.documents.view import key
 from pynori.errors import (
     BadRequest,
@@ -35,6 +35,7 @@ from pynori.errors import (
     DocumentConflict,
     OperationFailed,
     PynoriError,
+    with_our_errors,
 )
 from pynori.parts.part import Part
 from pynori.runtime import log
@@ -131,6 +132,25 @@ class ClusterTransactions(Part):
         """The versions that documents have now, as results of a transaction that was applied before."""
         vectors = self._present([each["id"] for each in documents])
         return [Seen(each["id"], each["document"] is None, vectors.get(each["id"], "")) for each in documents]
+
+    @with_our_errors
+    def own_results(self, index: int, results: list[CommandResult | Seen]) -> list[CommandResult | Seen]:
+        """Make the results that were read afterwards say only what the transaction at a raft index has done.
+
+        A client would take the change vector of a later version for its own. Any thread may call this.
+        """
+        with contextlib.closing(self._database.snapshot()) as snapshot:
+            return [
+                self._own_result(index, result, snapshot.newest(result.id)) if isinstance(result, Seen) else result
+                for result in results
+            ]
+
+    def _own_result(self, index: int, seen: Seen, newest: StreamItem | None) -> Seen:
+        last_index = 0 if newest is None else guard_index(newest.change_vector, self._trxn_id)
+        if seen.is_delete:
+            return Seen(seen.id, is_delete=True, change_vector="", has_deleted=last_index >= index)
+        is_own = newest is not None and last_index == index and "FromClusterTransaction" in newest.flags
+        return Seen(seen.id, is_delete=False, change_vector=newest.change_vector if newest and is_own else "")
 
     def orphaned_guards(self, ids: Sequence[str]) -> dict[str, Any]:
         """Return the guards that ordinary deletions of these documents have left, as clients include them by key.
@@ -377,6 +397,7 @@ class Seen:
     id: str
     is_delete: bool
     change_vector: str
+    has_deleted: bool = True  # a delete has found its document, as far as that is known
 
 
 def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:
