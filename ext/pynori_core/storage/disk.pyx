@@ -72,6 +72,7 @@ cdef extern from "pynori_disk.h" nogil:
 cdef extern from * nogil:
     """
     #include <linux/stat.h>
+    #include <unistd.h>
     /* Asks for no timestamps. After `stat` has read them, Linux 6.13 and later update the inode at the next write,
        which made a commit 55 microseconds slower. */
     static int pyn_look_up(int directory, const char *name, uint64_t *inode, uint64_t *size) {
@@ -90,6 +91,8 @@ cdef extern from * nogil:
     }
     """
     int look_up "pyn_look_up"(int directory, const char* name, uint64_t* inode, uint64_t* size_bytes) noexcept
+    char* getcwd(char* buffer, size_t size) noexcept
+    int dup3(int descriptor, int replaced, int flags) noexcept
 
 cdef enum:
     PATH_MAX_BYTES = 4096
@@ -114,6 +117,9 @@ cdef struct RealDisk:
     bint unsettled                 # still under its temporary name
     bint in_place                  # the directory was there before: only the data file has a temporary name
     char path[4096]                # the directory's final path
+    char absolute_path[4096]       # the same, whatever becomes the working directory; "" if that is too long
+    uint64_t inode                 # of the directory
+    uint64_t journals_inode        # of the journals' directory
 
 cdef struct RealFile:              # how `file_new` allocates a DiskFile
     DiskFile file
@@ -295,10 +301,35 @@ cdef int directory_of(RealDisk* real, const char* name) noexcept nogil:
     return real.journals if is_journal_name(name) else real.directory
 
 
-cdef int follow_journals(RealDisk* real, ErrorDetail* error) noexcept nogil:
-    """Open the directory that the link `journals` names. Its link `database` must lead back, or this is a copy."""
-    cdef char target[4096]
+cdef void set_path(RealDisk* real, const char* path) noexcept nogil:
+    cdef char working[4096]
+    strncpy(real.path, path, PATH_MAX_BYTES - 1)
+    if path[0] == c"/":
+        strncpy(real.absolute_path, path, PATH_MAX_BYTES - 1)
+    elif (getcwd(working, PATH_MAX_BYTES) == NULL
+            or snprintf(real.absolute_path, PATH_MAX_BYTES, "%s/%s", working, path) >= PATH_MAX_BYTES):
+        real.absolute_path[0] = 0
+
+
+cdef uint64_t inode_at(int directory, const char* path) noexcept nogil:
+    """Return the inode that a path leads to, or 0 if it leads nowhere."""
+    cdef uint64_t inode = 0
+    cdef uint64_t size_bytes
+    if look_up(directory, path, &inode, &size_bytes) != 0:
+        return 0
+    return inode
+
+
+cdef bint leads_back(RealDisk* real, int journals) noexcept nogil:
+    """Whether the link `database` in a directory of journals leads to this one. If not, one of the two is a copy."""
     cdef stat_result own, owner
+    return (fstat(real.directory, &own) == 0 and fstatat(journals, b"database", &owner, 0) == 0
+            and own.st_dev == owner.st_dev and own.st_ino == owner.st_ino)
+
+
+cdef int follow_journals(RealDisk* real, ErrorDetail* error) noexcept nogil:
+    """Open the directory that the link `journals` names."""
+    cdef char target[4096]
     cdef long size = readlinkat(real.directory, b"journals", target, PATH_MAX_BYTES - 1)
     cdef int descriptor
     if size < 0:
@@ -309,8 +340,8 @@ cdef int follow_journals(RealDisk* real, ErrorDetail* error) noexcept nogil:
         error_set(error, E_IO, "the journals in %s cannot be opened: %s", target, strerror(errno))
         return E_IO
     real.journals = descriptor
-    if (fstat(real.directory, &own) != 0 or fstatat(descriptor, b"database", &owner, 0) != 0
-            or own.st_dev != owner.st_dev or own.st_ino != owner.st_ino):
+    real.journals_inode = inode_at(descriptor, b".")
+    if not leads_back(real, descriptor):
         error_set(error, E_IO, "the journals belong to another folder: the link %s/database must lead here", target)
         return E_IO
     return OK
@@ -544,7 +575,7 @@ cdef int disk_open_real(const char* directory, const char* allow_filesystem, Dis
         return disk_error(error, ENOMEM, b"open", directory, 0)
     real = <RealDisk*>made.extra
     real.lock = -1
-    strncpy(real.path, directory, PATH_MAX_BYTES - 1)
+    set_path(real, directory)
     real.directory = open_path(directory, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     if real.directory < 0:
         result = errno
@@ -553,6 +584,7 @@ cdef int disk_open_real(const char* directory, const char* allow_filesystem, Dis
             error_set(error, E_NOT_FOUND, "%s: no such directory", directory)
             return E_NOT_FOUND
         return disk_error(error, result, b"open", directory, 0)
+    real.inode = inode_at(real.directory, b".")
     real.journals = real.directory
     result = follow_journals(real, error)
     if result != OK:
@@ -647,7 +679,7 @@ cdef int disk_create_real(const char* directory, const char* allow_filesystem, D
     result = disk_open_real(temporary, allow_filesystem, disk, error)
     if result != OK:
         return result
-    strncpy((<RealDisk*>disk[0].extra).path, final, PATH_MAX_BYTES)
+    set_path(<RealDisk*>disk[0].extra, final)
     (<RealDisk*>disk[0].extra).unsettled = True
     (<RealDisk*>disk[0].extra).in_place = in_place
     result = disk[0].lock(disk[0], b"lock", holder, sizeof(holder))

@@ -1,7 +1,9 @@
 """Keeps commits out of files that were deleted, replaced or truncated while they were open.
 
 A write to such a file succeeds, but no recovery would find it. So after its sync, and before it is published, every
-commit confirms that the names of the data file, the seals and the needed journals still lead to the open files.
+commit confirms that the next opening would find the open files: that the folder's path does not lead to another folder,
+and that the names of the data file, the seals and the needed journals still lead to them. A folder that was only moved
+takes its commits along.
 
 - A journal that has lost its name is copied back from its descriptor, and the commit goes on.
 - If that is impossible, the environment takes no more writes. What was committed is still in memory, and a last
@@ -55,7 +57,30 @@ cdef FileState file_state(DiskFile* file, uint64_t size_bytes) noexcept nogil:
     return FILE_TRUNCATED if result == 0 and present_bytes < size_bytes else FILE_IN_PLACE
 
 
+cdef bint is_folder_replaced(RealDisk* real) noexcept nogil:
+    return not real.unsettled and inode_at(AT_FDCWD, real.absolute_path) not in (0, real.inode)
+
+
+cdef bint follow_replaced_journals(RealDisk* real) noexcept nogil:
+    """Go on in the folder that the link `journals` leads to now, and return whether that is possible."""
+    cdef int descriptor
+    cdef bint is_followed
+    if real.journals == real.directory or inode_at(real.directory, b"journals") in (0, real.journals_inode):
+        return True
+    descriptor = openat(real.directory, b"journals", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    if descriptor < 0:
+        return False
+    # The number stays the same, because other threads use it.
+    is_followed = leads_back(real, descriptor) and dup3(descriptor, real.journals, O_CLOEXEC) >= 0
+    if is_followed:
+        real.journals_inode = inode_at(descriptor, b".")
+    close_descriptor(descriptor)
+    return is_followed
+
+
 cdef bint has_data_file(Env* env) noexcept nogil:
+    if is_folder_replaced(<RealDisk*>env.disk.extra):
+        return False
     return file_state(env.pager.file, atomic_load64(&env.pager.file_pages) << PAGE_SHIFT) == FILE_IN_PLACE
 
 
@@ -123,7 +148,10 @@ cdef int confirm_files(Env* env, ErrorDetail* error) noexcept nogil:
     if seals != NULL and file_state(seals.file, 0) != FILE_IN_PLACE:
         return report_loss(seals.file, EIDRM, error)
     mutex_lock(&env.journal.mutex)
-    result = confirm_journal(env, env.journal.current, error)
+    if follow_replaced_journals(<RealDisk*>env.disk.extra):
+        result = confirm_journal(env, env.journal.current, error)
+    else:
+        result = report_loss(env.journal.current.file, ENOLINK, error)
     entry = env.journal.finished
     while entry != NULL and result == OK:
         result = confirm_journal(env, entry, error)

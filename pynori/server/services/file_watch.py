@@ -52,7 +52,6 @@ class _Writer:
     probe: asyncio.Future[None] | None = None
     probed_ms: float = 0.0
     hangs: bool = False
-    inode: int | None = None  # of the folder; None: not seen yet
     index_folder: Path | None = None  # of a database
     lost_indexes: list[Path] = field(default_factory=list)  # the folders in that one that have lost their files
     journals_restored: dict[str, int] = field(default_factory=dict)  # by the folder of each open environment
@@ -232,7 +231,7 @@ def probe_disk(folder: Path) -> None:
 def _vanished(writers: list[_Writer]) -> list[_Writer]:
     """Have the engine confirm the files of the writers, and return those that have lost theirs. Blocks.
 
-    Only this changes `inode`, `lost_indexes`, `journals_restored` and `has_restored`.
+    Only this changes `lost_indexes`, `journals_restored` and `has_restored`.
     """
     gone = []
     for writer in writers:
@@ -250,15 +249,14 @@ def _vanished(writers: list[_Writer]) -> list[_Writer]:
 
 
 def _has_moved(writer: _Writer) -> bool:
-    """Return whether the path of a folder leads elsewhere. The engine follows the folder, and cannot tell. Blocks."""
+    """Return whether a folder has left its path. The engine follows it, but the next start would not. Blocks."""
     try:
-        inode = writer.folder.stat().st_ino
+        writer.folder.stat()
     except FileNotFoundError:
         return True
     except OSError:
-        return False  # the writer meets and reports errors of the disk
-    writer.inode = writer.inode or inode
-    return inode != writer.inode
+        pass  # the writer meets and reports errors of the disk
+    return False
 
 
 def _hang_text(writer: _Writer) -> str:

@@ -52,6 +52,12 @@ def delete_oldest(files: list[Path]) -> None:
     files[0].unlink()
 
 
+def swap_for_copy(folder: Path) -> None:
+    copy = shutil.copytree(folder, folder.with_name("copied"), symlinks=True, ignore=shutil.ignore_patterns("socket"))
+    folder.rename(folder.with_name("original"))
+    copy.rename(folder)
+
+
 def replace_all(files: list[Path]) -> None:
     for file in files:
         os.replace(shutil.copy(file, file.with_name("copy")), file)
@@ -104,6 +110,39 @@ def test_no_write_is_acknowledged_without_the_data_file(tmp_path, harm):
             db.put("refused", {}, collection="Notes")
         assert [document.id for document in db.scan()] == ["kept"]
         assert check_open_files(tmp_path) == [(str(tmp_path / "db"), 0, True)]
+
+
+def test_no_write_is_acknowledged_into_a_folder_that_was_swapped_for_its_copy(tmp_path):
+    with pynori.open(tmp_path / "db") as db:
+        db.put("kept", {}, collection="Notes")
+        swap_for_copy(tmp_path / "db")
+        with pytest.raises(StorageFailed, match="were deleted, truncated or replaced"):
+            db.put("refused", {}, collection="Notes")
+    assert ids_after_a_crash(tmp_path / "db", tmp_path / "copy") == {"kept"}
+
+
+def test_writes_follow_a_folder_of_journals_that_was_swapped_for_its_copy(tmp_path):
+    folder = tmp_path / "db"
+    pynori.open(folder).close()
+    move_journals(folder, tmp_path)
+    with pynori.open(folder) as db:
+        ids = fill_several_journals(db)
+        swap_for_copy(journal_folder(folder).resolve())
+        ids |= {db.put(f"new/{number}", {"noise": os.urandom(40_000).hex()}).id for number in range(12)}
+        assert ids_after_a_crash(folder, tmp_path / "copy") == ids
+
+
+def test_a_folder_that_is_moved_takes_its_writes_along(tmp_path, monkeypatch):
+    """A folder of the same relative name in the new working directory is not a replacement."""
+    for name in ("first", "second"):
+        (tmp_path / name).mkdir()
+        monkeypatch.chdir(tmp_path / name)
+        pynori.open("db").close()
+    with pynori.open("db") as db:
+        monkeypatch.chdir(tmp_path / "first")
+        (tmp_path / "second").rename(tmp_path / "moved")
+        db.put("kept", {}, collection="Notes")
+        assert ids_after_a_crash(tmp_path / "moved" / "db", tmp_path / "copy") == {"kept"}
 
 
 def test_an_idle_server_restores_all_its_deleted_journals_and_reports_it(tmp_path, monkeypatch):
