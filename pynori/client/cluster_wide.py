@@ -17,7 +17,7 @@ from pynori.api.unanswered import with_whole_id
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
-from pynori.client.writes import first_id, shape_of
+from pynori.client.writes import await_replicas, first_id, shape_of
 from pynori.documents.wire import CHECKED_MODE, LEVELS_UNKNOWN, SETTLE_KEY, UNIQUE_KEY
 from pynori.errors import (
     BadRequest,
@@ -71,6 +71,8 @@ def write(
         raise
     results = list(map(_result, commands, msgspec.json.decode(reply.body, type=_Response).results))
     router.note_written(node, (result.change_vector for result in results))
+    if commands and router.options.wait_for_replicas != "majority":  # a majority has agreed on it
+        await_replicas(router, database, node)
     return results
 
 

@@ -291,6 +291,21 @@ def test_beside_an_older_node_the_client_uses_the_guards(tmp_path, monkeypatch):
     run(tmp_path, steps)
 
 
+def test_a_cluster_wide_write_waits_for_as_many_replicas_as_it_is_told(tmp_path):
+    def write(node):
+        with open_at(node, wait_for_replicas=1) as db:
+            db.put("users/1", {})
+        with open_at(node, wait_for_replicas=2) as db, pytest.raises(errors.TimeoutExpired):
+            db.put("users/2", {})
+
+    async def steps(cluster):
+        a, _ = await pair(cluster)
+        await asyncio.to_thread(write, a)
+        assert content(a.server, "users/2") is not None
+
+    run(tmp_path, steps)
+
+
 def test_the_golden_commands_are_applied(tmp_path):
     async def steps(cluster):
         (node,) = await pair(cluster, 1)
@@ -307,10 +322,11 @@ def test_the_golden_commands_are_applied(tmp_path):
     run(tmp_path, steps)
 
 
-def test_the_only_instance_takes_no_write_after_a_restart_before_its_earlier_holds_have_ended(tmp_path):
+@pytest.mark.parametrize("members", ["A", "AB"])
+def test_an_instance_takes_no_write_after_a_restart_before_its_earlier_holds_have_ended(tmp_path, members):
     async def steps(cluster):
         a, b = await cluster.of(2)
-        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": ["A"]}}, 1)
+        await a.server.databases.create({"DatabaseName": "db", "Topology": {"Members": [*members]}}, len(members))
         opened = a.server.databases.find("db")
         trial = database(a).batch()
         trial.put("users/1", b"{}", "")

@@ -9,9 +9,8 @@ that ends only when the transaction has been applied here, or can no longer comm
 The proposer usually says which of the two has happened. If it does not, the instance reports a later raft index as
 applied, and the cluster refuses the basis from then on. So time decides only when a hold ends, never whether it may.
 
-Holds are in memory. An instance that is alone in its group notes on disk that it has some, and after a crash holds all
-documents until the cluster refuses the earlier bases. With several instances that would protect nothing, because the
-others take ordinary writes meanwhile.
+Holds are in memory, and the disk only says whether there may be any. If so, the next start holds all documents until
+the cluster refuses the earlier bases, and the transactions that it has accepted are applied.
 """
 
 from __future__ import annotations
@@ -88,12 +87,10 @@ class Holds(Part):
     async def catch_up(self, index: int) -> int:
         """Apply all transactions up to a raft index at least, and return the index up to which they are applied."""
         await self._state.wait_for_index(index)
-        if not self._is_complete() and self._has_others():
+        has_others = len(instances(self._state.records.shared(self._database.name))) > 1
+        if has_others and not self._is_complete():
             raise Unavailable(f"node {self._state.node_tag} does not have all documents of '{self._database.name}' yet")
         return await self.apply_agreed()
-
-    def _has_others(self) -> bool:
-        return len(instances(self._state.records.shared(self._database.name))) > 1
 
     async def apply_agreed(self) -> int:
         """Apply the transactions that this node knows of, and return the raft index up to which they are applied."""
@@ -112,8 +109,7 @@ class Holds(Part):
         try:
             since = await self.catch_up(index)
             await try_batch(self._database, trial)
-            if not self._has_others():
-                await self._note()
+            await self._note()
         except BaseException:
             self._database.locks.release(lock)
             raise
