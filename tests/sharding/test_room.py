@@ -1,11 +1,19 @@
 """A resharding puts its shards where they fit, and its copy leaves the serving database the space that it needs."""
 
+import json
+import os
 import shutil
+import threading
+from bisect import bisect_right
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from types import SimpleNamespace
 
 import pytest
 
-from pynori.errors import OperationFailed
+from pynori.errors import OperationFailed, RouteNotFound
+from pynori.http.core.missing_features import no_route
 from pynori.limits import MIB
+from pynori.orchestrator import bucket_sizes
 from pynori.server.sharding.room import NewShard, Room
 from tests.servers import RestartableServer
 from tests.sharding.databases import Endpoint, Refused
@@ -92,6 +100,74 @@ def test_a_plan_follows_the_sizes_of_the_buckets_and_changes_nothing(cluster, db
     with pytest.raises(Refused, match="needs at least 2 nodes, got 1"):
         preview("divide", shards=2, replicationFactor=2, node="B")
     assert (db.status()["Resharding"], len(db.status()["Shards"])) == (None, 3)
+
+
+def planned_sizes(db):
+    plan = db.server.ask("GET", "/admin/resharding/divide/preview", name=db.name, shards=4)
+    return sorted(shard["SizeInBytes"] for shard in plan["Shards"])
+
+
+@pytest.mark.parametrize("kind", ["attachment", "document", "attachment of a revision"])
+def test_a_plan_does_not_overlook_one_large_bucket(plain, kind):
+    plain.ask("POST", "/admin/revisions/config", {"Collections": {"Files": {"Disabled": False}}})
+    plain.store({f"things/{number}": {} for number in range(6_001)})
+    if kind == "document":
+        plain.store({"big$tenant": {"Text": os.urandom(2 * MIB).hex()}})
+    else:
+        plain.store({"big$tenant": {}}, "Files" if "revision" in kind else "Things")
+        plain.ask("PUT", "/attachments", os.urandom(4 * MIB), id="big$tenant", name="file")
+    if "revision" in kind:
+        plain.ask("DELETE", "/attachments", id="big$tenant", name="file")
+    *others, largest = planned_sizes(plain)
+    assert largest - max(others) > 4 * MIB
+
+
+def test_a_plan_counts_a_shared_attachment_for_every_shard(plain):
+    content = os.urandom(2 * MIB)
+    plain.store({f"things/{number}": {} for number in range(20)})
+    for number in range(20):
+        plain.ask("PUT", "/attachments", content, id=f"things/{number}", name="logo")
+    assert all(12 * MIB <= size < 16 * MIB for size in planned_sizes(plain))
+
+
+def test_a_sample_of_many_rows_adds_up_to_their_number():
+    etags = [*range(1, 150_001), *range(150_001, 3_000_000, 100)]
+
+    def read(etag, count):
+        first = bisect_right(etags, etag)
+        return [SimpleNamespace(etag=etag) for etag in etags[first : first + count]]
+
+    weights = [weight for _, weight in bucket_sizes._sample(read, len(etags), etags[-1])]
+    assert len(weights) <= bucket_sizes.ROWS_MAX
+    assert sum(weights) == pytest.approx(len(etags), rel=0.02)
+
+
+class NodeWithoutPreviews(BaseHTTPRequestHandler):
+    """Refuses a preview as version 0.3.0 does, and begins any resharding."""
+
+    def do_GET(self):
+        self.respond(400, {"Type": RouteNotFound.wire_name, "Message": str(no_route("GET", self.path))})
+
+    def do_POST(self):
+        self.respond(200, {"OperationId": 1})
+
+    def respond(self, status, fields):
+        body = json.dumps(fields).encode()
+        self.send_response(status)
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body)
+
+
+def test_a_plan_on_an_old_node_asks_for_an_upgrade():
+    with HTTPServer(("127.0.0.1", 0), NodeWithoutPreviews) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        node = SimpleNamespace(url=f"http://127.0.0.1:{server.server_port}")
+        for options in (["--dry-run"], ["--node", "A"]):
+            code, output = command(node, "shard", "divide", "shop", 2, *options)
+            assert code and "Upgrade the node" in output and "prefix" not in output
+        assert command(node, "shard", "divide", "shop", 2, "--no-wait")[0] == 0
+        server.shutdown()
 
 
 def test_shards_are_packed_by_size_when_even_numbers_do_not_fit():

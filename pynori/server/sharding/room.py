@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any, Final
 
 import msgspec
@@ -19,7 +20,7 @@ from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import Buckets, Shard
 from pynori.errors import OperationFailed, PynoriError
 from pynori.limits import MIB
-from pynori.orchestrator.balancing import sampled_buckets
+from pynori.orchestrator.bucket_sizes import measure_buckets
 from pynori.orchestrator.shards import Instance, Network, together
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
@@ -149,15 +150,24 @@ class _Measured(msgspec.Struct, array_like=True, frozen=True):
     """What an instance says about its size."""
 
     size_bytes: int  # of its documents, extensions and indexes
-    sample: list[tuple[int, int]]  # some buckets, each with the bytes of the sampled documents in it
+    rows: list[tuple[int, int]]  # this and the next are the fields of `BucketSizes`
+    contents: list[tuple[list[int], int]]
 
     def size_within(self, own: Buckets, buckets: Buckets) -> int:
-        """Return the share of the size that belongs to some buckets, for an instance that has the buckets `own`."""
-        sampled_bytes = sum(size for _, size in self.sample)
-        if not sampled_bytes:
-            return self.size_bytes * sharding.count(sharding.intersection(own, buckets)) // max(1, sharding.count(own))
-        within_bytes = sum(size for bucket, size in self.sample if sharding.contains(buckets, bucket))
-        return self.size_bytes * within_bytes // sampled_bytes
+        """Return the bytes that some buckets need, for an instance that has the buckets `own`.
+
+        Attachments count with their own sizes. The rest, which includes the indexes, is divided as the rows are.
+        """
+        if not sharding.difference(own, buckets):
+            return self.size_bytes
+        is_within = partial(sharding.contains, buckets)
+        content_bytes = sum(size for holders, size in self.contents if any(map(is_within, holders)))
+        all_row_bytes = sum(size for _, size in self.rows)
+        if not all_row_bytes:
+            return self.size_bytes * sharding.count(sharding.intersection(own, buckets)) // sharding.count(own)
+        row_bytes = sum(size for bucket, size in self.rows if is_within(bucket))
+        rest_bytes = max(all_row_bytes, self.size_bytes - sum(size for _, size in self.contents))
+        return min(self.size_bytes, content_bytes + rest_bytes * row_bytes // all_row_bytes)
 
 
 async def serve_size(databases: Databases, name: str, group_id: str, input: Any) -> _Measured:
@@ -169,7 +179,7 @@ async def serve_size(databases: Databases, name: str, group_id: str, input: Any)
 def _measure(opened: OpenDatabase) -> _Measured:
     index_bytes = sum(index.disk_size_bytes() for index in opened.indexes.all())
     size_bytes = pages_bytes(opened.database.store.environment()) + index_bytes
-    return _Measured(size_bytes, list(sampled_buckets(opened.database).items()))
+    return _Measured(size_bytes, *measure_buckets(opened.database))
 
 
 async def estimate_sizes(network: Network, sources: Sequence[Shard], parts: Sequence[Buckets]) -> list[int]:
@@ -183,7 +193,7 @@ async def estimate_sizes(network: Network, sources: Sequence[Shard], parts: Sequ
             with suppress(TimeoutError, PynoriError):
                 async with asyncio.timeout(SIZE_RESPONSE_S_MAX):
                     return msgspec.convert(await network.send(Instance.of(source, node), SIZE_CALL, ()), _Measured)
-        return _Measured(0, [])
+        return _Measured(0, [], [])
 
     def add_up(measurements: Sequence[_Measured]) -> list[int]:
         sizes = [0] * len(parts)
