@@ -13,7 +13,8 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.shard_option import SHARD
 from pynori.cli.terminal import end, print_json, say, show
-from pynori.client.http import HttpClient, with_query
+from pynori.client.http import HttpClient, RequestFailed, with_query
+from pynori.errors import RouteNotFound
 from pynori.runtime.shard_names import describe_group, split_name
 
 VERIFY_WAIT_MS = 24 * 3_600_000  # the server reads all items before it responds
@@ -94,7 +95,10 @@ def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...],
 @DRY_RUN
 @SHARD
 def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> None:
-    """Delete database NAME on all nodes, with all of its shards. A single shard that holds buckets is refused."""
+    """Delete database NAME on all nodes, with all of its shards. A single shard is refused: merge it instead."""
+    if dry_run and _is_deletion_ignored(url, name, keep_files):
+        show_dry_run(f"do nothing: {_describe_lock(name)}")
+        return
     with server_at(url) as client:
         deleted = _describe_with_shards(client, name)
         if dry_run or (is_at_terminal() and not yes):
@@ -109,8 +113,8 @@ def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> N
                 return
             if nodes:
                 confirm(f"This deletes every copy of {deleted}, on node {nodes}.", name)
-    _delete(url, name, HardDelete=not keep_files)
-    say(f"{deleted} was deleted")
+    if _delete(url, name, HardDelete=not keep_files):
+        say(f"{deleted} was deleted")
 
 
 @command.command("add-node")
@@ -141,7 +145,14 @@ def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, y
 
     If NODE is the only node of the database, the database is deleted.
     """
+    if dry_run and _is_deletion_ignored(url, name, keep_files, node):
+        show_dry_run(f"do nothing: {_describe_lock(name)}")
+        return
     with server_at(url) as client:
+        nodes = _nodes_of(client, name)
+        if dry_run and node not in nodes:
+            show_dry_run(f"do nothing: node {node} has no copy of {describe_group(name)}")
+            return
         if dry_run:
             preview = maintenance.preview_removal(client, name, node, force, keep_files)
             action = (
@@ -151,11 +162,11 @@ def remove_node(url: str, name: str, node: str, keep_files: bool, force: bool, y
             )
             show_dry_run(action, preview["Losses"])
             return
-        nodes = _nodes_of(client, name)
     is_only_copy = nodes == [node]
     if is_only_copy and is_at_terminal() and not yes:
         confirm(f"Node {node} has the only copy of {describe_group(name)}, so this deletes the database.", name)
-    _delete(url, name, HardDelete=not keep_files, FromNodes=[node], Force=force, KeepDatabase=not is_only_copy)
+    if not _delete(url, name, HardDelete=not keep_files, FromNodes=[node], Force=force, KeepDatabase=not is_only_copy):
+        return
     if is_only_copy:
         say(f"{describe_group(name)} was deleted on {name_of(node)}. That was its only node, so the database is gone")
     elif node in nodes:
@@ -294,9 +305,33 @@ def _nodes_of(client: HttpClient, name: str) -> list[str]:
     return list(dict.fromkeys(tag for group in own for tag in group["Status"]))
 
 
-def _delete(url: str, name: str, **parameters: Any) -> None:
+def _is_deletion_ignored(url: str, name: str, keep_files: bool, node: str | None = None) -> bool:
+    """Return whether a lock would make a deletion do nothing. End the program if the server would refuse it."""
+    path = with_query(
+        "/admin/databases/delete/preview", name=name, node=node, **{"keep-files": str(keep_files).lower()}
+    )
+    with server_at(url, maintenance.CALL_WAIT_MS) as client:
+        try:
+            return bool(client.get_json(path)["IsIgnored"])
+        except RequestFailed as error:
+            if error.wire_name != RouteNotFound.wire_name:
+                raise
+    say("this node is older than version 0.4.0, so it does not tell whether a lock or a shard prevents the deletion")
+    return False
+
+
+def _describe_lock(name: str) -> str:
+    return f"{describe_group(name)} has the lock mode PreventDeletesIgnore"
+
+
+def _delete(url: str, name: str, **parameters: Any) -> bool:
+    """Send a deletion, and return False if a lock has made the server ignore it."""
     with server_at(url, maintenance.CALL_WAIT_MS) as client:
         answer = client.call("DELETE", "/admin/databases", {"DatabaseNames": [name], **parameters})
+    if answer["RaftCommandIndex"] < 0:
+        say(f"nothing was deleted: {_describe_lock(name)}")
+        return False
     say_losses(answer.get("Losses", ()))
     if answer["PendingDeletes"]:
         say(f"node {names_of(answer['PendingDeletes'])} does not respond, and will delete its files when it is back")
+    return True

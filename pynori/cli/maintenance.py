@@ -20,7 +20,7 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, da
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.commands import format_command
 from pynori.runtime.scheduling import threads
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.shard_names import describe_group, split_name
 
 CALL_WAIT_MS = 3_600_000  # the server changes every database before it responds
 STALL_MS = 45_000  # a copy whose source or target is down for so long is not waited for
@@ -151,12 +151,12 @@ def resume_replication(url: str, name: str, node: str | None) -> None:
 @click.argument("node", type=NODE_AS_TAG)
 @click.option("--pin", is_flag=True, help="No other node takes over while that one is down.")
 @click.option("--type", "kind", help="The type of the task, such as Backup, if several have the name.")
-@SHARD
 def move_task(url: str, name: str, task: str, node: str, pin: bool, kind: str | None) -> None:
     """Move a backup, replication or ETL TASK, or a subscription, of database NAME to NODE."""
     with server_at(node_with(url, name)) as client:
         path = database_path(name, "/admin/tasks/move")
         client.call("POST", with_query(path, taskName=task, node=node, pin=str(pin).lower(), type=kind))
+    _say_if_shard(name, "tasks")
     say(f"node {name_of(node)} runs '{task}'")
 
 
@@ -205,7 +205,6 @@ def move_journals(url: str, name: str, folder: str | None, node: str | None) -> 
     type=click.IntRange(0),
     help="Megabytes a second for indexing, backups and scrubbing; 0: no limit.",
 )
-@SHARD
 def set_limits(url: str, name: str, priority: str | None, background_mb: int | None) -> None:
     """Set the priority of database NAME or its limit on background I/O, and show its limits."""
     requested = {"Limits.Priority": priority, "Limits.MaxBackgroundMbPerSecond": background_mb}
@@ -215,6 +214,7 @@ def set_limits(url: str, name: str, priority: str | None, background_mb: int | N
         settings = {key: value for key, value in stored.items() if key.lower() not in map(str.lower, changed)} | changed
         if changed:
             client.call("PUT", database_path(name, "/admin/configuration/settings"), settings)
+            _say_if_shard(name, "limits")
     show(*(f"{key} = {value}" for key, value in settings.items() if key.lower().startswith("limits.")))
 
 
@@ -305,6 +305,13 @@ def preview_removal(client: HttpClient, name: str, node: str, force: bool, keep_
     """Ask what the removal of an instance would do. A server that cannot tell refuses, and changes nothing."""
     flags = {"force": str(force).lower(), "keep-files": str(keep_files).lower()}
     return client.get_json(with_query("/admin/databases/node/remove/preview", name=name, node=node, **flags))
+
+
+def _say_if_shard(name: str, shared: str) -> None:
+    """Tell that a change which was sent to one shard holds for all. `shared` names what they have in common."""
+    database, number = split_name(name)
+    if number is not None:
+        say(f"all shards share their {shared}, so this has changed the whole database {database}")
 
 
 def _pause(url: str, name: str, node: str | None, pauses: bool) -> None:

@@ -123,6 +123,7 @@ _ROWS: tuple[Route, ...] = (
     whole("DELETE", "/admin/databases", databases.delete, OPERATOR),
     Route("GET", "/admin/databases", databases.record, OPERATOR),
     whole("PUT", "/admin/databases", databases.create, OPERATOR),
+    Route("GET", "/admin/databases/delete/preview", databases.preview_deletion, OPERATOR),
     whole("POST", "/admin/databases/disable", databases.disable, OPERATOR),
     Route("POST", "/admin/databases/dynamic-node-distribution", databases.set_dynamic_distribution, OPERATOR),
     whole("POST", "/admin/databases/enable", databases.enable, OPERATOR),

@@ -67,6 +67,56 @@ def test_a_deletion_tells_how_many_shards_it_takes_and_refuses_a_single_one(clus
     assert command(node, "delete", name) == (0, f"{name} (the whole database, with all 3 shards) was deleted\n")
 
 
+@pytest.mark.parametrize(
+    "words", [("delete", "--shard", 1), ("remove-node", "B", "--shard", 1), ("remove-node", "B")], ids=str
+)
+def test_a_dry_run_is_refused_like_the_deletion_of_a_shard(cluster, db, words):
+    subcommand, *rest = words
+    code, output = command(cluster.nodes[0], subcommand, db.name, *rest, "--dry-run")
+    assert code and "$" not in output
+    assert (code, output) == command(cluster.nodes[0], subcommand, db.name, *rest)
+
+
+def test_a_dry_run_follows_the_lock_of_a_database(cluster, plain):
+    def run(*words):
+        return command(cluster.nodes[0], *words)
+
+    def lock(mode):
+        plain.server.ask("POST", "/admin/databases/set-lock", {"DatabaseNames": [plain.name], "Mode": mode})
+
+    assert run("remove-node", plain.name, "B", "--dry-run") == (
+        0,
+        f"would do nothing: node B has no copy of {plain.name}\n",
+    )
+    lock("PreventDeletesError")
+    refusal = run("delete", plain.name)
+    assert refusal[0]
+    assert run("delete", plain.name, "--dry-run") == run("remove-node", plain.name, "A", "--dry-run") == refusal
+    lock("PreventDeletesIgnore")
+    assert "would do nothing" in run("delete", plain.name, "--dry-run")[1]
+    assert "nothing was deleted" in run("delete", plain.name)[1]
+    lock("Unlock")
+
+
+def test_the_losses_of_a_dry_run_name_no_shard_with_a_dollar_sign(own_cluster):
+    db = own_cluster.create(2, factor=2)
+    own_cluster.nodes[2].kill()
+    for force in ((), ("--force",)):
+        _, output = command(own_cluster.nodes[0], "remove-node", db.name, "C", "--shard", 1, "--dry-run", *force)
+        assert f"shard 1 of {db.name}" in output and "$" not in output
+    own_cluster.nodes[2].start()
+
+
+def test_what_all_shards_share_is_not_changed_in_the_name_of_one(cluster, db):
+    node = cluster.nodes[0]
+    db.ask("PUT", "/subscriptions", {"Name": "feed", "Query": "from Things"})
+    for subcommand, *rest in (("limit", "--priority", "low"), ("move-task", "feed", "A")):
+        code, output = command(node, subcommand, db.name, *rest, "--shard", 0)
+        assert code and "No such option" in output
+        code, output = command(node, subcommand, f"{db.name}$0", *rest)
+        assert code == 0 and f"changed the whole database {db.name}" in output
+
+
 def test_a_server_can_shard_every_new_database(tmp_path):
     with running_cluster(tmp_path, 1, "--default-shards", "3") as cluster:
         db = Db(cluster.nodes[0].url, "shop")

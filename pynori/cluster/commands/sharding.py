@@ -38,7 +38,7 @@ def delete(view: View, fields: Fields, index: int) -> list[str]:
     names = [record["DatabaseName"] for record in groups]
     if groups and not fields["hard"]:
         shard_map = ShardMap(groups)
-        _refuse_retired(shard_map)
+        refuse_retired(shard_map)
         _note_kept(view, shard_map.settings, shard_map.shards)
     for name, record in zip(names, groups, strict=True):
         is_hard = fields["hard"] or sharding.state_of(record) is State.FILLING  # it has an incomplete copy
@@ -163,7 +163,7 @@ def release(view: View, fields: Fields, index: int) -> None:
 # ---------------------------------------------------------------- their parts
 
 
-def _refuse_retired(shard_map: ShardMap) -> None:
+def refuse_retired(shard_map: ShardMap) -> None:
     """A new database would not use the kept folder of a retired group, which may have writes that the others lack."""
     if retired := shard_map.retired:
         nodes = sorted({node for group in retired for node in database_topology.instances(group.topology)})

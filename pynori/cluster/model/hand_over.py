@@ -20,6 +20,7 @@ import msgspec
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as groups
 from pynori.errors import OperationFailed, PynoriError
+from pynori.runtime.shard_names import describe_group
 
 
 class CopyReport(msgspec.Struct, frozen=True):
@@ -81,6 +82,11 @@ class Survey:
     is_disabled: bool
     reports: Mapping[str, CopyReport]  # of the nodes that respond, by tag
 
+    @property
+    def title(self) -> str:
+        """The name of the group in a message."""
+        return describe_group(self.name)
+
     def vector(self, tag: str) -> str | None:
         """Return the change vector of an instance, or None if it cannot be read or reached."""
         report = self.reports.get(tag)
@@ -114,7 +120,9 @@ class Survey:
 
 def note_departures(error: PynoriError, tags: Iterable[str], names: Iterable[str]) -> None:
     """Add to the error of a command that these nodes have left these groups before it failed."""
-    done = f"Node {', '.join(sorted(tags))} has left the group of {', '.join(sorted(names))} already."
+    done = (
+        f"Node {', '.join(sorted(tags))} has left the group of {', '.join(sorted(map(describe_group, names)))} already."
+    )
     error.args = (f"{error.message.rstrip('.')}. {done}",)
 
 
@@ -126,7 +134,7 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
     """
     own, topology = survey.reports.get(tag), survey.topology
     if own is not None and own.is_opening and not is_late:
-        return Wait(f"the instance of {survey.name} on node {tag} is being opened. Try again.")
+        return Wait(f"the instance of {survey.title} on node {tag} is being opened. Try again.")
     if own is None or own.vector is None:
         return _without_hand_over(survey, tag, terms)
     keepers = [other for other in _staying(topology["Members"], tag, terms) if survey.is_sound(other)]
@@ -142,8 +150,8 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
     if not complete:
         return _beside_old_copies(survey, tag, keepers, standstill)
     if terms.force and (standstill or (is_late and is_retired)):
-        return Delete(complete[0], None, f"the writes to {survey.name} that only node {tag} has")
-    unsent = f"node {tag} has writes to {survey.name} that no other member has"
+        return Delete(complete[0], None, f"the writes to {survey.title} that only node {tag} has")
+    unsent = f"node {tag} has writes to {survey.title} that no other member has"
     if standstill:
         raise OperationFailed(f"{unsent}, and {standstill}. To give them up, add --force.")
     sends = tag in topology["Members"] or groups.is_drained(topology, tag)
@@ -159,7 +167,7 @@ def _staying(tags: list[str], tag: str, terms: Terms) -> list[str]:
 def _beside_old_copies(survey: Survey, tag: str, keepers: list[str], standstill: str) -> Wait:
     """The members that stay may lack any amount of what the instance has, so not even force lets it go."""
     refusal = (
-        f"node {tag} has the only complete copy of {survey.name}, "
+        f"node {tag} has the only complete copy of {survey.title}, "
         f"because node {', '.join(keepers)} was started from an old copy and has not caught up"
     )
     if standstill:
@@ -185,7 +193,7 @@ def _without_keeper(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
 
 def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
     """Nobody can tell what the instance has."""
-    name, topology = survey.name, survey.topology
+    name, topology = survey.title, survey.topology
     holders = _staying(groups.complete_copies(topology), tag, terms)
     sound = [holder for holder in holders if survey.is_sound(holder)]
     deletes_blindly = terms.force and not terms.keeps_files
@@ -217,8 +225,10 @@ def _has_unsent_writes(survey: Survey, tag: str, holders: list[str]) -> bool:
 def _last_copy(survey: Survey, tag: str, terms: Terms) -> OperationFailed:
     holders = _staying(groups.complete_copies(survey.topology), tag, terms)
     if not holders:
-        return LastCopy(f"node {tag} has the only complete copy of {survey.name}. Wait until another node is a member.")
+        return LastCopy(
+            f"node {tag} has the only complete copy of {survey.title}. Wait until another node is a member."
+        )
     return OperationFailed(
-        f"no other member has a sound copy of {survey.name} open, so the one on node {tag} must stay. "
+        f"no other member has a sound copy of {survey.title} open, so the one on node {tag} must stay. "
         f"Check node {', '.join(holders)}."
     )

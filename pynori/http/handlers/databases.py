@@ -210,6 +210,14 @@ async def delete(request: Request) -> Response:
     return json_response({**result, "Losses": losses} if losses else result)
 
 
+async def preview_deletion(request: Request) -> Response:
+    """Return whether a lock would ignore the deletion of database `name`, or of it on `node`, or why it is refused."""
+    name = request.named_database()
+    nodes = [request.tag_of(node) for node in request.texts("node")] or None
+    is_ignored = await request.server.databases.preview_deletion(name, not request.flag("keep-files"), nodes)
+    return json_response({"IsIgnored": is_ignored})
+
+
 def seconds(span: object, default: float) -> float:
     """Seconds of a time span, "00:00:15" or milliseconds; the default when it is longer, or no time span."""
     if isinstance(span, int | float) and not isinstance(span, bool):

@@ -52,11 +52,11 @@ async def preview_removal(request: Request) -> Response:
     server, name, tag = request.server, request.named_database(), request.named_node("node")
     await server.state.driver.read_barrier()
     record = named_record(request, name)
-    held = database_topology.instances(record["Topology"])
+    held, group = database_topology.instances(record["Topology"]), describe_group(record["DatabaseName"])
     if tag not in held:
-        raise InvalidArgument(f"node '{tag[:40]}' has no instance of {record['DatabaseName']}")
+        raise InvalidArgument(f"node '{tag[:40]}' has no instance of {group}")
     if held == [tag]:
-        return json_response({"DeletesDatabase": True, "Losses": [f"the only copy of {record['DatabaseName']}"]})
+        return json_response({"DeletesDatabase": True, "Losses": [f"the only copy of {group}"]})
     terms = Terms(keeps_files=request.flag("keep-files"), force=request.flag("force"))
     losses = await server.databases.preview_removal(name, [tag], terms)
     return json_response({"DeletesDatabase": False, "Losses": losses})

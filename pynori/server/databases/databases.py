@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 from pynori_core.base import EngineError
 
 from pynori import limits
+from pynori.cluster.commands.sharding import refuse_retired
 from pynori.cluster.model import database_topology, sharding, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Terms
@@ -216,11 +217,6 @@ class Databases(OpenDatabases):
             if record["LockMode"] == "PreventDeletesIgnore":
                 spared = True
                 continue
-            if record["LockMode"] == "PreventDeletesError":
-                raise OperationFailed(
-                    f"Database '{name}' cannot be deleted because of the set lock mode ('PreventDeletesError'). "
-                    "Please consider changing the lock mode before deleting the database."
-                )
             wanted.append(record["DatabaseName"] if nodes else sharding.plain_name(record["DatabaseName"]))
         raft_index = -1 if spared else self._state.raft_index
         for name in wanted:
@@ -233,18 +229,39 @@ class Databases(OpenDatabases):
             raft_index = self._state.raft_index
         return raft_index
 
+    async def preview_deletion(self, name: str, hard: bool, nodes: list[str] | None) -> bool:
+        """Return whether a lock would make `delete` do nothing. Raises its refusals, except those of a hand-over."""
+        await self.catch_up(name)
+        record = self._record_to_delete(name, nodes)
+        if record is None:
+            return False
+        if record["LockMode"] == "PreventDeletesIgnore":
+            return True
+        if not hard and self._state.sharded.get(name) is not None:
+            await self._state.sharded.wait_for_retirement(name)
+            refuse_retired(self._state.sharded.find(name))
+        return False
+
     def _record_to_delete(self, name: str, nodes: list[str] | None) -> Record | None:
-        """Return a record of what a deletion names. Raises OperationFailed if a shard would be lost."""
+        """Return a record of what a deletion names. Raises OperationFailed for a lock, or if a shard would be lost."""
         if (shard_map := self._state.sharded.get(name)) is not None:
             if nodes is not None:
                 raise OperationFailed(
-                    f"database '{name}' is sharded. To remove an instance, name a shard like '{shard_map.record_name}'."
+                    f"database '{name}' is sharded. To remove an instance, name a shard. On the command line, add "
+                    "--shard N. In a request, append a dollar sign and the number to the name."
                 )
-            return self._state.records.get(shard_map.record_name)
-        record = self._state.records.get(name)
-        if record is not None and sharding.is_shard(record) and (nodes is None or set(instances(record)) <= set(nodes)):
+            record = self._state.records.get(shard_map.record_name)
+        else:
+            record = self._state.records.get(name)
+            if record and sharding.is_shard(record) and (nodes is None or set(instances(record)) <= set(nodes)):
+                raise OperationFailed(
+                    f"{describe_group(name)} must stay, or its documents would be lost. "
+                    "Merge it, or delete its database."
+                )
+        if record is not None and record["LockMode"] == "PreventDeletesError":
             raise OperationFailed(
-                f"'{name}' is a shard, and its documents would be lost. Merge it, or delete its database."
+                f"Database '{sharding.plain_name(name)}' cannot be deleted because of the set lock mode "
+                "('PreventDeletesError'). Please consider changing the lock mode before deleting the database."
             )
         return record
 

@@ -194,8 +194,9 @@ class Removal:
 
         await for_databases(names, preview)
         if irreplaceable and not terms.force and replaced.issuperset(irreplaceable):
+            groups = ", ".join(map(describe_group, sorted(irreplaceable)))
             raise LastCopy(
-                f"node {tag} has yet to hand over {', '.join(sorted(irreplaceable))}, which a resharding has replaced. "
+                f"node {tag} has yet to hand over {groups}, which a resharding has replaced. "
                 "To give up any writes that it took after the switch or had not sent by then, add --force."
             )
         if irreplaceable and not terms.force:
