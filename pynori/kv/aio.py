@@ -8,6 +8,7 @@ from typing import Any, Unpack
 from pynori import limits
 from pynori.errors import InvalidArgument, UpgradeRequired
 from pynori.kv import values
+from pynori.kv.identity import ClusterIdentity
 from pynori.kv.lock import AsyncLock
 from pynori.kv.namespace import AsyncNamespace
 from pynori.kv.options import DEFAULT_ADDRESS, DEFAULT_TIMEOUT_S, TlsKeywords, new_router
@@ -27,7 +28,7 @@ def aconnect(
     addresses: str | Sequence[str] = DEFAULT_ADDRESS, *, timeout: float = DEFAULT_TIMEOUT_S, **tls: Unpack[TlsKeywords]
 ) -> AsyncClient:
     """Connect for asyncio, with the arguments of `connect`. Await the call, or use it in `async with`."""
-    return AsyncClient(new_router(addresses, timeout, **tls))
+    return AsyncClient(new_router(addresses, timeout, ClusterIdentity(), **tls))
 
 
 class AsyncClient:

@@ -11,10 +11,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from typing import Unpack
 
-from pynori.kv.aio import AsyncClient, aconnect
+from pynori.kv.aio import AsyncClient
 from pynori.kv.blocking_namespace import Namespace
 from pynori.kv.handles import ClientThread, Lock, Scan, Watch
-from pynori.kv.options import DEFAULT_ADDRESS, DEFAULT_TIMEOUT_S, TlsKeywords
+from pynori.kv.identity import ClusterIdentity
+from pynori.kv.options import DEFAULT_ADDRESS, DEFAULT_TIMEOUT_S, TlsKeywords, new_router
 from pynori.kv.values import Data, Duration, Entry, Key, Version
 from pynori.rpc.messages import ClusterView, ShardInfo
 
@@ -36,7 +37,8 @@ def connect(
         NodesNotReachable: No node responds.
         Forbidden: The certificate or token is unknown, or has no permission for `@kv` or for a namespace.
     """
-    return Client(lambda: aconnect(addresses, timeout=timeout, **tls))
+    identity = ClusterIdentity()  # a forked child gets a new router, but stays with this cluster
+    return Client(lambda: AsyncClient(new_router(addresses, timeout, identity, **tls)))
 
 
 # The loops of a parent process. Their sockets are the parent's too, so a child must not close them.

@@ -8,6 +8,7 @@ from typing import TypedDict, Unpack
 
 from pynori import limits
 from pynori.errors import InvalidArgument
+from pynori.kv.identity import ClusterIdentity
 from pynori.kv.routing import Router
 from pynori.kv.values import as_seconds
 from pynori.runtime.net.address import Address, with_scheme
@@ -28,7 +29,9 @@ class TlsKeywords(TypedDict, total=False):
     token: str | None
 
 
-def new_router(addresses: str | Sequence[str], timeout: float, **keywords: Unpack[TlsKeywords]) -> Router:
+def new_router(
+    addresses: str | Sequence[str], timeout: float, identity: ClusterIdentity, /, **keywords: Unpack[TlsKeywords]
+) -> Router:
     """Raises: InvalidArgument, CannotStart."""
     if unknown := keywords.keys() - TlsKeywords.__annotations__.keys():
         raise TypeError(f"connect() got an unexpected keyword argument '{min(unknown)}'")
@@ -36,7 +39,7 @@ def new_router(addresses: str | Sequence[str], timeout: float, **keywords: Unpac
     if timeout_s > most_s:
         raise InvalidArgument(f"timeout must be at most {most_s:g} seconds, got {timeout_s:g}")
     seeds = _parsed(addresses, "https" if any(keywords.values()) else "http")
-    return Router(seeds, _tls(keywords) if seeds[0].is_secure else None, timeout_s)
+    return Router(seeds, _tls(keywords) if seeds[0].is_secure else None, timeout_s, identity)
 
 
 def _parsed(addresses: str | Sequence[str], scheme: str) -> list[Address]:

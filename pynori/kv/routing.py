@@ -3,8 +3,7 @@
 Every node serves every key, so the view only saves a hop. A call never waits for a connection while another node has
 one, and a client works as well when it can reach only the addresses that it was given.
 
-A client stays with the first cluster whose id it sees. Each call names that id, and nodes of other clusters refuse it.
-A cluster has no id until its first write. Until then, calls go only to the nodes that have sent the view or are in it.
+Which nodes belong to the client's cluster is decided in `identity.py`.
 """
 
 from __future__ import annotations
@@ -13,19 +12,20 @@ import asyncio
 import itertools
 import threading
 from collections.abc import Coroutine, Sequence
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from typing import Any, TypeVar
 
 from pynori_core.rpc import shard_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument, NodesNotReachable, PynoriError
+from pynori.kv.identity import ClusterIdentity
 from pynori.kv.retries import Attempts, as_error
 from pynori.rpc import methods
 from pynori.rpc.channel import NOT_SENT, WRONG_PEER, Channel, ClientStream
 from pynori.rpc.messages import ClusterView
 from pynori.rpc.schema import Method, Request, Response
-from pynori.rpc.status import CLUSTER_FIELD, OTHER_CLUSTER, RpcError, Status
+from pynori.rpc.status import OTHER_CLUSTER, RpcError, Status
 from pynori.runtime.net.address import Address, with_scheme
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.rand import SystemRand
@@ -36,13 +36,12 @@ T = TypeVar("T")
 
 
 class Node:
-    __slots__ = ("avoided_until", "channel", "is_doubtful", "is_own", "name", "retry_at")
+    __slots__ = ("avoided_until", "channel", "is_doubtful", "name", "retry_at")
 
     def __init__(self, address: Address, tls: ClientTls | None) -> None:
         self.channel = Channel(address, tls)
         self.name = address.host_and_port
         self.is_doubtful = False  # by the view
-        self.is_own = False  # it has sent the view or is in it, so it belongs to the client's cluster
         self.avoided_until = 0.0  # after a failure, by the loop's clock
         self.retry_at = 0.0  # of the next connection in the background
 
@@ -50,15 +49,16 @@ class Node:
 class Router:
     """Belongs to the event loop on which it is first used. Raises: CannotStart without libnghttp2."""
 
-    def __init__(self, seeds: Sequence[Address], tls: ClientTls | None, timeout_s: float) -> None:
+    def __init__(
+        self, seeds: Sequence[Address], tls: ClientTls | None, timeout_s: float, identity: ClusterIdentity
+    ) -> None:
         self.timeout_s = timeout_s
-        self.view = ClusterView()
         self.is_closed = False
         # Waiters keep calls open, and must leave room on a connection for the holder's renewals and its release.
         self.lock_slots = asyncio.Semaphore(limits.RPC_CALLS_MAX // 2)
         self._renewals: set[asyncio.Task[Any]] = set()
         self._releases: set[asyncio.Task[Any]] = set()
-        self._cluster_id = ""
+        self._identity = identity
         self._tls = tls
         self._seeds = seeds
         self._nodes = {address: Node(address, tls) for address in seeds}
@@ -68,13 +68,17 @@ class Router:
         self._name = SystemRand().random_bytes(10).hex()
         self._writes = itertools.count()
         self._writes_lock = threading.Lock()
+        self._route_by(identity.view)
+
+    @property
+    def view(self) -> ClusterView:
+        return self._identity.view
 
     async def start(self) -> None:
         """Get the view. Raises: NodesNotReachable, Forbidden."""
         if self._follower is not None:
             return
-        stream, view = await self.open(methods.WATCH_CLUSTER, ClusterView(), None, self.timeout_s)
-        self._adopt_from(stream, view)
+        stream = await self._open_views()
         if self._follower is not None or self.is_closed:  # a concurrent call was faster
             stream.close()
             return
@@ -135,7 +139,7 @@ class Router:
             except RpcError as error:
                 await self._failed(node, error, attempts)
                 continue
-            if not self._cluster_id and attempts.is_write:
+            if not self._identity.has_id and attempts.is_write:
                 await self._learn_id(node, attempts.timeout_s)
             return response
 
@@ -144,7 +148,7 @@ class Router:
         with suppress(RpcError, PynoriError):
             stream, view = await _first_response(node, methods.WATCH_CLUSTER, ClusterView(), timeout_s)
             stream.close()
-            if not self._cluster_id:
+            if not self._identity.has_id:
                 self._adopt(view, stream.address)
 
     async def call_once(self, method: Method[Request, Response], request: Request, timeout_s: float | None) -> Response:
@@ -166,7 +170,7 @@ class Router:
         """A stream of responses, and the first of them. Raises: PynoriError."""
         attempts = Attempts(timeout_s, is_write=False)
         while True:
-            node = self._choose(key, may_be_foreign=method.path == methods.WATCH_CLUSTER.path)
+            node = self._choose(key)
             try:
                 return await _first_response(node, method, request, attempts.timeout_s)
             except RpcError as error:
@@ -191,6 +195,12 @@ class Router:
             self._views.close()
 
     def _choose(self, key: bytes | None, may_be_foreign: bool = False) -> Node:
+        """Return the node for a call, whose channel then names the cluster."""
+        node = self._best_node(key, may_be_foreign)
+        node.channel.metadata = self._identity.metadata
+        return node
+
+    def _best_node(self, key: bytes | None, may_be_foreign: bool) -> Node:
         if self.is_closed:
             raise InvalidArgument("the client is closed")
         now = asyncio.get_running_loop().time()
@@ -201,7 +211,7 @@ class Router:
             if leader.retry_at < now:
                 leader.retry_at = now + limits.RPC_CLIENT_AVOID_MS / 1_000
                 leader.channel.prepare()
-        own = [] if may_be_foreign or self._cluster_id else [node for node in self._nodes.values() if node.is_own]
+        own = [node for address, node in self._nodes.items() if may_be_foreign or self._identity.may_call(address)]
         return min(
             own or self._nodes.values(),
             key=lambda node: (max(node.avoided_until, now), not node.channel.is_connected, node.is_doubtful),
@@ -213,55 +223,55 @@ class Router:
         while True:
             with suppress(RpcError, PynoriError):  # calls go on with the last view, and report what is wrong
                 if self._views is None:
-                    self._views, first = await self.open(methods.WATCH_CLUSTER, ClusterView(), None, self.timeout_s)
-                    self._adopt_from(self._views, first)
+                    self._views = await self._open_views()
                 with self._views as stream:
                     while (view := await stream.receive()) is not None:
                         self._adopt(view, stream.address)
             self._views = None
             await asyncio.sleep(limits.RPC_CLIENT_RETRY_MS_MAX / 1_000)
 
-    def _adopt_from(self, stream: ClientStream[ClusterView, ClusterView], view: ClusterView) -> None:
-        """Adopt the first view of a stream, or close the stream and raise NodesNotReachable."""
-        try:
-            self._adopt(view, stream.address)
-        except NodesNotReachable:
-            stream.close()
-            self.avoid(stream.address)
-            raise
+    async def _open_views(self) -> ClientStream[ClusterView, ClusterView]:
+        """Return a stream of views of the client's cluster, and adopt the first. Raises: PynoriError."""
+        attempts = Attempts(self.timeout_s, is_write=False)
+        while True:
+            node = self._choose(None, may_be_foreign=True)
+            try:
+                stream, view = await _first_response(node, methods.WATCH_CLUSTER, ClusterView(), attempts.timeout_s)
+                with ExitStack() as undo:
+                    undo.callback(stream.close)
+                    self._adopt(view, stream.address)
+                    undo.pop_all()
+                return stream
+            except RpcError as error:
+                await self._failed(node, error, attempts)
 
-    def _is_foreign(self, view: ClusterView, sender: Node | None) -> bool:
-        """Tell without an id whether a view is of another cluster. Two single servers may have one name and address."""
-        if not self.view.nodes or (sender is not None and sender.is_own):
-            return False
-        known = {(node.id, node.addr) for node in self.view.nodes}
-        return len(known.intersection((node.id, node.addr) for node in view.nodes)) < 2
+    def _adopt(self, view: ClusterView, sender: Address) -> None:
+        """Raises: RpcError, if the view is of another cluster."""
+        if self._identity.is_foreign(view, sender):
+            message = f"{sender.host_and_port} does not belong to the cluster that this client has used"
+            raise RpcError(Status.UNAVAILABLE, message, OTHER_CLUSTER)
+        self._route_by(view)
+        self._identity.adopt(view, [sender, *self._addresses_in(view).values()])
 
-    def _adopt(self, view: ClusterView, source: Address) -> None:
-        sender = self._nodes.get(source)
-        if not self._cluster_id and self._is_foreign(view, sender):
-            raise NodesNotReachable(f"{source.host_and_port} does not belong to the cluster that this client has used")
-        if sender is not None:
-            sender.is_own = True
-        if self._cluster_id and view.cluster_id not in ("", self._cluster_id):
-            raise NodesNotReachable("the node that sends the cluster view has moved to another cluster")
-        self._cluster_id = self._cluster_id or view.cluster_id
-        listed: dict[str, Node] = {}
+    def _addresses_in(self, view: ClusterView) -> dict[str, Address]:
+        """Return the addresses by the ids of their nodes."""
+        addresses = {}
         for each in view.nodes:
             with suppress(ValueError):  # a node without the service has no address
-                address = Address.parse(with_scheme(each.addr, self._seeds[0].scheme))
-                if address not in self._nodes:
-                    self._nodes[address] = Node(address, self._tls)
-                node = listed[each.id] = self._nodes[address]
-                node.is_doubtful = each.role in DOUBTFUL_ROLES
-                node.is_own = True
+                addresses[each.id] = Address.parse(with_scheme(each.addr, self._seeds[0].scheme))
+        return addresses
+
+    def _route_by(self, view: ClusterView) -> None:
+        doubtful_ids = {each.id for each in view.nodes if each.role in DOUBTFUL_ROLES}
+        listed: dict[str, Node] = {}
+        for id, address in self._addresses_in(view).items():
+            if address not in self._nodes:
+                self._nodes[address] = Node(address, self._tls)
+            listed[id] = self._nodes[address]
+            listed[id].is_doubtful = id in doubtful_ids
         for address, node in list(self._nodes.items()):
             if address not in self._seeds and node not in listed.values():
                 self._nodes.pop(address).channel.close()
-        if self._cluster_id:
-            for node in self._nodes.values():
-                node.channel.metadata = ((CLUSTER_FIELD, self._cluster_id.encode()),)
-        self.view = view
         self._leaders = [
             next((listed.get(each.node_id) for each in shard.replicas if each.leader), None) for shard in view.shards
         ]

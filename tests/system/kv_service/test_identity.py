@@ -3,6 +3,7 @@
 import asyncio
 import math
 import shutil
+import sys
 from pathlib import Path
 
 import pytest
@@ -167,6 +168,53 @@ def test_a_client_of_a_new_server_does_not_fail_over_to_a_stranger(tmp_path, mon
             await cluster.start(first)
             await client.put("later", "1")
         assert await first.get([b"later"]) and not await second.get([b"balance", b"later"])
+
+    run(tmp_path, steps)
+
+
+FORKING_PROGRAM = """
+import os, sys, pynori.errors, pynori.kv
+kv = pynori.kv.connect(sys.argv[1], timeout=3)
+kv.put("balance", "100") if sys.argv[2] == "True" else kv.get("balance")
+print("connected", flush=True)
+for _ in sys.stdin:
+    if os.fork() == 0:
+        try:
+            kv.put("child", "7", if_absent=True)
+            print("stored", flush=True)
+        except pynori.errors.PynoriError as error:
+            print(type(error).__name__, flush=True)
+        os._exit(0)
+    os.wait()
+"""
+
+
+@pytest.mark.parametrize(("writes", "is_emptied"), [(False, False), (True, False), (True, True)])
+def test_a_forked_child_does_not_fail_over_to_a_stranger(tmp_path: Path, writes: bool, is_emptied: bool) -> None:
+    async def steps(cluster: Cluster) -> None:
+        own, stranger = await cluster.add(), await cluster.add()
+        addresses = ",".join(f"127.0.0.1:{node.rpc_port}" for node in (own, stranger))
+        pipes = {"stdin": asyncio.subprocess.PIPE, "stdout": asyncio.subprocess.PIPE}
+        program = await asyncio.create_subprocess_exec(
+            sys.executable, "-c", FORKING_PROGRAM, addresses, str(writes), **pipes
+        )
+        try:
+            assert await program.stdout.readline() == b"connected\n"
+            await cluster.stop(own)
+            if is_emptied:
+                shutil.rmtree(own.directory)
+                await cluster.start(own)
+            program.stdin.write(b"fork\n")
+            assert await program.stdout.readline() == b"NodesNotReachable\n"
+            if not is_emptied:
+                await cluster.start(own)
+                program.stdin.write(b"fork\n")
+                assert await program.stdout.readline() == b"stored\n"
+                assert await own.get([b"child"])
+        finally:
+            program.stdin.close()
+            await program.wait()
+        assert not await stranger.get([b"child"])
 
     run(tmp_path, steps)
 

@@ -1,0 +1,54 @@
+"""The cluster that a client belongs to.
+
+A client stays with the first cluster whose id it sees. Each call names that id, and nodes of other clusters refuse it.
+A cluster has no id until its first write. Until then, calls go only to the nodes that have sent the view or are in it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from pynori.rpc.messages import ClusterView
+from pynori.rpc.status import CLUSTER_FIELD
+from pynori.runtime.net.address import Address
+
+
+class ClusterIdentity:
+    """What one call of `connect` or `aconnect` has learned of its cluster.
+
+    It holds no connection, lock or event loop, so the router of a forked child continues with it.
+    """
+
+    def __init__(self) -> None:
+        self.metadata: tuple[tuple[bytes, bytes], ...] = ()  # names the cluster in each call, once it has an id
+        self.view = ClusterView()  # the latest one
+        self._addresses = frozenset[Address]()  # they have sent a view or were listed in one
+
+    @property
+    def has_id(self) -> bool:
+        return bool(self.metadata)
+
+    def may_call(self, address: Address) -> bool:
+        """Return whether a call to this address is safe from being served by another cluster."""
+        return self.has_id or not self._addresses or address in self._addresses
+
+    def is_foreign(self, view: ClusterView, sender: Address) -> bool:
+        """Return whether a view is of another cluster."""
+        if self.has_id:
+            return bool(view.cluster_id) and _metadata_of(view) != self.metadata
+        if self.may_call(sender):
+            return False
+        known = {(node.id, node.addr) for node in self.view.nodes}
+        common = known.intersection((node.id, node.addr) for node in view.nodes)
+        return len(common) < 2  # two single servers may have the same name and address
+
+    def adopt(self, view: ClusterView, addresses: Iterable[Address]) -> None:
+        """Remember a view that is not foreign, and the addresses of its sender and its nodes."""
+        if view.cluster_id:
+            self.metadata = _metadata_of(view)
+        self._addresses = self._addresses.union(addresses)
+        self.view = view
+
+
+def _metadata_of(view: ClusterView) -> tuple[tuple[bytes, bytes], ...]:
+    return ((CLUSTER_FIELD, view.cluster_id.encode()),)
