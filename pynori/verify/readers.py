@@ -14,7 +14,7 @@ from typing import Any, ClassVar, Final, NamedTuple
 from pynori.etl.targets.dialects import Column, Dialect, MySql, PostgreSql, Relation, Sqlite
 from pynori.etl.targets.sql_catalogs import MySqlCatalog
 from pynori.sql.addresses import Kind, SqlAddress
-from pynori.sql.connections import sql_errors
+from pynori.sql.connections import quote_name, sql_errors
 
 Row = tuple[Any, ...]  # the id, and the values of some columns
 
@@ -41,6 +41,11 @@ class Reader(Dialect):
     temporary_schema: ClassVar[str] = ""
     drop: ClassVar[str] = "DROP TABLE IF EXISTS"
     has_copy: ClassVar[bool] = False
+    locking = ""
+
+    def count_rows(self, relation: Relation, ids: Sequence[str], only_updatable: bool = False) -> dict[str, int]:
+        """All rows count as updatable, since only a lock on a row would tell."""
+        return super().count_rows(relation, ids)
 
     def stored(self, relation: Relation, columns: Sequence[Column], ids: Sequence[str], count_max: int) -> list[Row]:
         """Return the rows that the task would replace for these ids. It stops once it has more than `count_max`."""
@@ -95,8 +100,12 @@ class Reader(Dialect):
         return {name: default for name, default in defaults.items() if _LITERAL.fullmatch(default)}
 
     @abstractmethod
+    def has_triggers(self, relation: Relation) -> bool:
+        """Return whether a trigger may fill columns of a new row."""
+
+    @abstractmethod
     def _defaults(self, relation: Relation) -> Sequence[Row]:
-        """Return the name of each column with the SQL for its default, or with None."""
+        """Return each readable column that is not generated: its name, and the SQL for its default or None."""
 
     def _insert_group(self, temporary: Relation, group: Group) -> None:
         """Fill the empty temporary table, which has no defaults of its own."""
@@ -155,8 +164,17 @@ class PostgreSqlReader(Reader, PostgreSql):
             FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
             LEFT JOIN pg_attrdef ON adrelid = attrelid AND adnum = attnum
             WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped
+              AND attidentity = '' AND attgenerated = '' AND has_column_privilege(attrelid, attnum, 'SELECT')
         """
         return self._execute(statement, [relation.quoted])
+
+    def has_triggers(self, relation: Relation) -> bool:
+        """The bit 4 of a trigger's type is INSERT."""
+        statement = """
+            SELECT 1 FROM pg_trigger WHERE NOT tgisinternal AND tgtype & 4 = 4
+            AND (tgrelid = to_regclass(%s) OR tgrelid IN (SELECT relid FROM pg_partition_tree(to_regclass(%s))))
+        """
+        return bool(self._execute(statement, [relation.quoted, relation.quoted]))
 
     def _distinct(self, column: Column) -> str:
         return f'{self._exact(column)} COLLATE "C"'
@@ -196,8 +214,17 @@ class MySqlReader(Reader, MySql):
                    IF(VERSION() LIKE '%%MariaDB%%' OR EXTRA LIKE '%%GENERATED%%' OR DATA_TYPE REGEXP 'bit|binary',
                       COLUMN_DEFAULT, QUOTE(COLUMN_DEFAULT))
             FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = %s AND TABLE_NAME = %s
+            AND LOWER(EXTRA) NOT REGEXP 'auto_increment|virtual|stored' AND PRIVILEGES LIKE '%%select%%'
         """
         return self._execute(statement, self.catalog.locate(relation.quoted))
+
+    def has_triggers(self, relation: Relation) -> bool:
+        assert isinstance(self.catalog, MySqlCatalog)
+        statement = """
+            SELECT 1 FROM information_schema.TRIGGERS
+            WHERE EVENT_OBJECT_SCHEMA = %s AND EVENT_OBJECT_TABLE = %s AND EVENT_MANIPULATION = 'INSERT'
+        """
+        return bool(self._execute(statement, self.catalog.locate(relation.quoted)))
 
     def _distinct(self, column: Column) -> str:
         is_text = "char" in column.type or "text" in column.type
@@ -219,7 +246,12 @@ class SqliteReader(Reader, Sqlite):
 
     def _defaults(self, relation: Relation) -> Sequence[Row]:
         attributes = self.catalog.layout(relation.quoted).attributes
-        return [(name, attribute.default) for name, attribute in attributes.items()]
+        return [(name, attribute.default) for name, attribute in attributes.items() if not attribute.is_automatic]
+
+    def has_triggers(self, relation: Relation) -> bool:
+        name = self.catalog.layout(relation.quoted).name
+        triggers = self._execute("SELECT tbl_name FROM sqlite_master WHERE type = 'trigger'", [])
+        return any(quote_name("sqlite", table).lower() == name.lower() for (table,) in triggers)
 
     def _distinct(self, column: Column) -> str:
         return f"{self._name(column)} COLLATE BINARY"

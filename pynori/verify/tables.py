@@ -1,7 +1,8 @@
 """Compares the documents of an ETL script with the rows of its SQL tables.
 
-The columns that the task writes count: those that a row is loaded with, and those that it resets to their defaults. An
-insert-only table must have a document's rows, and may have more.
+The columns that the task writes count: those that a row is loaded with, and those that it resets to their defaults. A
+row that the task deletes and inserts again has all its other columns reset. An insert-only table must have a document's
+rows, and may have more.
 
 A *stray* is an id that has rows, although the script reads no document with that id. `outgoing.py` describes the
 methods of a comparison.
@@ -12,6 +13,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import closing
+from itertools import compress
 from typing import Final, NamedTuple
 
 from pynori_core.documents import DocumentSnapshot
@@ -22,7 +24,7 @@ from pynori.etl.source import Change, is_possible_id
 from pynori.etl.targets.base import Refused
 from pynori.etl.targets.dialects import Column, Relation
 from pynori.etl.targets.sql import Rows, SqlTarget, Table
-from pynori.etl.targets.sql_tables import Fields, TargetTable
+from pynori.etl.targets.sql_tables import Fields, TableChange, TargetTable
 from pynori.text.filters import lower
 from pynori.verify.outgoing import PAGE_ITEMS, OutgoingComparison, Sides
 from pynori.verify.readers import READERS, Group, Reader, Row
@@ -85,7 +87,7 @@ class TableComparison(OutgoingComparison):
         # Set to a reason once an id column turns out to store ids in another form. Then no row is surely a stray.
         self._respelling = ""
         self._defaults: dict[Table, dict[str, str]] = {}  # see `Reader.constant_defaults`; read once for each page
-        self._unknown_defaults: set[str] = set()  # the reset columns that could not be compared, as table.column
+        self._uncompared: dict[str, set[str]] = defaultdict(set)  # omitted columns as table.column, by the reason
 
     def close(self) -> None:
         self._target.close()
@@ -154,9 +156,8 @@ class TableComparison(OutgoingComparison):
     def notes(self) -> list[str]:
         names = [table.name for table in self._target.tables if table.is_insert_only]
         notes = super().notes() + [f"Extra rows are allowed in the insert-only table {name}." for name in names]
-        if self._unknown_defaults:
-            listed = ", ".join(sorted(self._unknown_defaults))
-            notes.append(f"Compared only where the script gives a value, for lack of a constant default: {listed}.")
+        for reason, columns in sorted(self._uncompared.items()):
+            notes.append(f"Compared only where the script gives a value, {reason}: {', '.join(sorted(columns))}.")
         return notes
 
     def _tables_with(self, ids: Sequence[str], tables: Sequence[Table]) -> dict[str, list[str]]:
@@ -240,8 +241,7 @@ class TableComparison(OutgoingComparison):
     def _compared_groups(self, table: Table, rows: Rows) -> list[Group]:
         """Group the rows by the columns that are compared. Raises: Refused."""
         groups = []
-        for ids, group_rows in rows.values():
-            defaults = self._reset_defaults(table, group_rows[0])
+        for ids, group_rows, defaults in self._groups_with_defaults(table, rows):
             names = [*group_rows[0], *(column.name for column in defaults)]
             is_stable = self.volatile_by_id.keys().isdisjoint(ids)
             if is_stable and not any(self.is_ignored(ids[0], table.name, name) for name in names):
@@ -250,18 +250,41 @@ class TableComparison(OutgoingComparison):
                 groups += self._without_ignored(table, Group(ids, group_rows, defaults))
         return groups
 
-    def _reset_defaults(self, table: Table, row: Fields) -> dict[Column, str]:
-        """Return the columns that the task resets when it writes this row, with their defaults if those are known."""
-        if table.is_insert_only:
-            return {}
+    def _groups_with_defaults(self, table: Table, rows: Rows) -> Iterator[Group]:
+        """Group the rows by their fields and by the way in which the task would write them. Raises: Refused."""
         target_table = self._target.target_table(table)
-        columns = target_table.reset_columns(row)
+        if table.is_insert_only:
+            for ids, group_rows in rows.values():
+                omitted = target_table.omitted_columns(group_rows[0])
+                self._note(table, omitted, "since the table is insert-only")
+                yield Group(ids, group_rows, {})
+            return
+        replaced_ids = _replaced_ids(target_table, rows)
+        for ids, group_rows in rows.values():
+            for is_replaced in (False, True):
+                is_chosen = [(id in replaced_ids) == is_replaced for id in ids]
+                if any(is_chosen):
+                    defaults = self._reset_defaults(table, group_rows[0], is_replaced)
+                    yield Group(list(compress(ids, is_chosen)), list(compress(group_rows, is_chosen)), defaults)
+
+    def _reset_defaults(self, table: Table, row: Fields, is_replaced: bool) -> dict[Column, str]:
+        """Return the columns that the task resets when it writes this row, with their defaults if those are known."""
+        target_table = self._target.target_table(table)
+        columns = target_table.omitted_columns(row) if is_replaced else target_table.reset_columns(row)
         if columns and table not in self._defaults:
-            is_view = target_table.layout.is_view  # it does not show the defaults of its table
-            self._defaults[table] = {} if is_view else self._target.reader.constant_defaults(target_table.relation)
+            self._defaults[table] = _known_defaults(self._target.reader, target_table)
         defaults = self._defaults.get(table, {})
-        self._unknown_defaults |= {f"{table.name}.{column.name}" for column in columns if column.name not in defaults}
+        self._note(
+            table, [column for column in columns if column.name not in defaults], "for lack of a constant default"
+        )
+        if not is_replaced and target_table.layout.has_policies:
+            kept = [column for column in target_table.omitted_columns(row) if column not in columns]
+            self._note(table, kept, "since row-level security decides whether a row is replaced")
         return {column: defaults[column.name] for column in columns if column.name in defaults}
+
+    def _note(self, table: Table, columns: Sequence[Column], reason: str) -> None:
+        for column in columns:
+            self._uncompared[reason].add(f"{table.name}.{column.name}")
 
     def _without_ignored(self, table: Table, group: Group) -> list[Group]:
         """Return the rows without the columns that are not compared, grouped by those that are left."""
@@ -278,6 +301,41 @@ class TableComparison(OutgoingComparison):
             kept_group.ids.append(id)
             kept_group.rows.append(kept)
         return list(groups.values())
+
+
+def _known_defaults(reader: Reader, table: TargetTable) -> dict[str, str]:
+    """Return the SQL for the value of each column that a row omits, by name, as far as it can be foreseen."""
+    if table.layout.is_view:  # it does not show the defaults of its table
+        return {}
+    defaults = reader.constant_defaults(table.relation)
+    others = defaults.keys() - {column.name for column in table.script_columns}
+    if others - {table.relation.id_column.name} and reader.has_triggers(table.relation):
+        return {name: default for name, default in defaults.items() if name not in others}
+    return defaults
+
+
+def _replaced_ids(table: TargetTable, rows: Rows) -> set[str]:
+    """Return the documents whose rows the task would delete and insert again, if that resets more than an update.
+
+    The task plans by the fields of all rows in a batch. Documents whose rows have the same fields are therefore
+    planned together, which gives the result of sending each alone. Raises: Refused.
+    """
+    groups = list(rows.values())
+    if all(set(table.omitted_columns(first)) == set(table.reset_columns(first)) for _, (first, *_) in groups):
+        return set()
+    rows_by_id: dict[str, dict[int, list[Fields]]] = defaultdict(lambda: defaultdict(list))
+    for number, (ids, group_rows) in enumerate(groups):
+        for id, row in zip(ids, group_rows, strict=True):
+            rows_by_id[id][number].append(row)
+    ids_by_numbers: dict[tuple[int, ...], list[str]] = defaultdict(list)
+    for id, rows_by_number in rows_by_id.items():
+        ids_by_numbers[tuple(rows_by_number)].append(id)
+    replaced_ids: set[str] = set()
+    for numbers, ids in ids_by_numbers.items():
+        owned = ([(id, row) for id in ids for row in rows_by_id[id][number]] for number in numbers)
+        batch = [([id for id, _ in pairs], [row for _, row in pairs]) for pairs in owned]
+        replaced_ids.update(TableChange(table, ids, batch).replaced_ids())
+    return replaced_ids
 
 
 def _is_respelled(converted: Sequence[list[Row]], ids: Sequence[str]) -> bool:

@@ -70,9 +70,14 @@ class TargetTable:
         ]
 
     def reset_columns(self, row: Fields) -> list[Column]:
-        """Return the columns that writing this row sets to their defaults. Raises: Refused."""
+        """Return the columns that an update with this row sets to their defaults. Raises: Refused."""
         loaded = self.dialect.columns_of(self.relation, row)
         return [column for column in self.script_columns if column not in loaded]
+
+    def omitted_columns(self, row: Fields) -> list[Column]:
+        """Return the columns that an insertion of this row leaves to the database. Raises: Refused."""
+        given = {self.relation.id_column, *self.dialect.columns_of(self.relation, row)}
+        return [column for column in dict.fromkeys(self.relation.columns.values()) if column not in given]
 
 
 class TableChange:
@@ -249,6 +254,10 @@ class TableChange:
                 self._dialect.update(self._relation, self._table.layout, ids, parked, (), key)
 
     # ---- which rows stay
+
+    def replaced_ids(self) -> Sequence[str]:
+        """Return the documents whose stored rows would be deleted and inserted again. It changes nothing."""
+        return self._plan() if self._updates_in_place() else self._ids
 
     def _plan(self) -> list[str]:
         """Sort the documents that have stored rows, and return those whose rows are deleted and inserted again."""
