@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import sys
+import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack
 
@@ -122,6 +123,13 @@ def test_python_and_the_command_line(cluster: Proxied) -> None:
     lines = [line for tag in "ABC" for line in audit_lines(cluster.folder / tag / "Audit")]
     assert [line["address"] for line in lines if line.get("outcome") == "cut"] == ["127.0.0.1"]
     assert token[-64:] not in json.dumps(lines) + (cluster.folder / "access.log").read_text()
+
+
+def test_a_large_cookie_passes_nginx(cluster: Proxied) -> None:
+    fields = {"Authorization": f"Bearer {cluster.admin}", "Cookie": "sso=" + "a" * 30_000}
+    request = urllib.request.Request(f"{cluster.urls[0]}/databases", headers=fields)
+    with urllib.request.urlopen(request, context=cluster.certificates.context(None)) as response:
+        assert response.status == 200
 
 
 def sign_in(page: Page, token: str) -> None:

@@ -120,7 +120,7 @@ def test_the_nodes_of_a_manifest_form_a_cluster(nodes_of, tmp_path):
 
 @needs("nginx")
 def test_a_server_works_behind_nginx(tmp_path):
-    """Redirects, encoded slashes, large bodies, WebSockets and the node's own name pass."""
+    """Redirects, encoded slashes, large cookies and bodies, WebSockets and the node's own name pass."""
     inner, outer = free_port(), free_port()
     server = (DEPLOY / "nginx.conf").read_text().replace(":8080", f":{inner}").replace(":8000", f":{outer}")
     folders = "".join(f"{kind}_temp_path {tmp_path};" for kind in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
@@ -130,6 +130,8 @@ def test_a_server_works_behind_nginx(tmp_path):
     serve = ["serve", f"--url=127.0.0.1:{inner}", f"--rpc-addr=127.0.0.1:{free_port()}", "--run-in-memory"]
     with started([*PYNORI, *serve]), started(["nginx", "-e", "stderr", "-c", tmp_path / "nginx.conf"]):
         wait_until(lambda: fetch(f"{url}/admin/databases?name=Shop", b'{"DatabaseName": "Shop"}', "PUT"), 60)
+        large_cookie = urllib.request.Request(f"{url}/databases", headers={"Cookie": "sso=" + "a" * 30_000})
+        assert urllib.request.urlopen(large_cookie).status == 200
         assert urllib.request.urlopen(f"{url}/").url == f"{url}/studio/index.html"
         assert json.loads(fetch(f"{url}/topology?name=Shop"))["Nodes"][0]["Url"] == f"http://localhost:{outer}"
         assert fetch(f"{url}/databases/Shop/docs?id=a%26b", json.dumps({"a": "x" * 3_000_000}).encode(), "PUT")
