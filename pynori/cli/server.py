@@ -15,8 +15,9 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, wi
 from pynori.client.tls import client_tls, variable_of
 from pynori.errors import BadRequest, Forbidden
 from pynori.limits import CLIENT_TIMEOUT_MS
-from pynori.runtime.net.address import SERVER
+from pynori.runtime.net.address import SERVER, host_and_path, with_scheme
 from pynori.runtime.net.sockets import ClientTls, HandshakeFailed
+from pynori.runtime.studio_files import START
 
 Verb = TypeVar("Verb", bound=Callable[..., Any])
 
@@ -87,6 +88,7 @@ def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS) -> Iterator[HttpCli
         context.meta.setdefault(_SERVER_URL, url)
     try:
         with HttpClient(url, timeout_ms) as client:
+            _refuse_path(url)
             if client.is_secure:
                 client.tls = _client_tls()
             yield client
@@ -103,6 +105,20 @@ def node_with(url: str, database: str) -> str:
             if all(each["ClusterTag"] != tag for each in nodes):
                 return str(nodes[0]["Url"])
     return url
+
+
+def _refuse_path(url: str) -> None:
+    """End the program if a URL has a path, other than that of the Studio of a server at the root.
+
+    Requests go to the root of the host, where a proxy may serve another server than below the path.
+    """
+    _, path = host_and_path(with_scheme(url))
+    if path.strip("/") and path != START:
+        end(
+            exit_codes.WRONG_USAGE,
+            f"the server's URL has the path '{path}', but the command line cannot reach a server below a path. "
+            "Give the server's own address, as http://HOST:PORT.",
+        )
 
 
 def _client_tls() -> ClientTls:
