@@ -33,6 +33,7 @@ from pynori.errors import (
 )
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand, guid
+from pynori.security.consumers import consumer_keys
 
 T = TypeVar("T")
 _TESTED_BY_WORKERS = " as tested_by_workers"  # this alias marks the query of a subscription with an expression
@@ -313,7 +314,9 @@ def check_unfiltered(database: Connected, name: str) -> None:
 
 def set_consumers(database: Connected, name: str, consumers: list[str] | None) -> None:
     """Replace the consumers of a subscription, unless they are None. A worker that repeats them changes nothing."""
-    if consumers is None or [state.consumers for state in states(database, name)] == [consumers]:
+    if consumers is None:
+        return
+    if [consumer_keys(state.consumers) for state in states(database, name)] == [consumer_keys(consumers)]:
         return
     database.backend.operations.change_subscription("update", {"Name": name, "Consumers": consumers})
     if consumers and not any(state.consumers for state in states(database, name)):
@@ -322,7 +325,7 @@ def set_consumers(database: Connected, name: str, consumers: list[str] | None) -
 
 def list_consumers(consumers: Sequence[str] | None) -> list[str] | None:
     if isinstance(consumers, str):
-        raise InvalidArgument(f"consumers must be a list of names, got the string '{consumers[:60]}'")
+        raise InvalidArgument("consumers must be a list with the name or id of each one, got a string")
     return None if consumers is None else list(consumers)
 
 
@@ -342,6 +345,18 @@ def define(
             f"the running workers of the subscription '{name}' would get documents that its query leaves out. Stop "
             "them before changing it to a field expression."
         )
-    if not known or (known[0].query, known[0].has_deletions) != (query, deletions):
+    if not known or known[0].has_deletions != deletions or not _is_same_query(known[0].query, query):
         operations.change_subscription("update", definition)
     return None
+
+
+def _is_same_query(stored: str, wanted: str) -> bool:
+    """Return whether two queries differ at most in how they are written, as `from Mails` and `from 'Mails'` do."""
+    if stored == wanted:
+        return True
+    from pynori.rql import format_query, parse
+
+    try:
+        return format_query(parse(stored)) == format_query(parse(wanted))
+    except InvalidQuery:
+        return False  # The server decides whether the new query is valid.

@@ -10,6 +10,7 @@ from pynori.runtime.rand import Rand
 _ID_SIZE_BYTES = 8
 _SECRET_SIZE_BYTES = 32
 _TOKEN = re.compile(r"pynori_([0-9a-f]{16})_[0-9a-f]{64}")
+_START_OF_SECRET = re.compile(r"pynori_[0-9a-f]{16}_[0-9a-f]", re.IGNORECASE)
 
 
 def generate_token(rand: Rand) -> str:
@@ -20,6 +21,11 @@ def token_id(token: str) -> str:
     """Return the public id in a token, or "" if the string is not a token."""
     match = _TOKEN.fullmatch(token)
     return match[1] if match else ""
+
+
+def contains_secret(text: str) -> bool:
+    """Return whether a text has a token in it, even one that is cut short."""
+    return _START_OF_SECRET.search(text) is not None
 
 
 def hash_token(token: str) -> str:

@@ -18,6 +18,8 @@ from pynori.documents.database import Database
 from pynori.documents.wire import counts_of
 from pynori.errors import InvalidArgument, SubscriptionDoesNotExist
 from pynori.parts.fields import NUMBER, SWITCH, TEXT, TEXTS, typed
+from pynori.security.consumers import consumer_keys
+from pynori.security.tokens import contains_secret
 
 Entry = Mapping[str, Any]
 CONSUMERS = "Consumers"  # Entries lack this field until it is set, so that nodes of version 0.3.0 can serve them.
@@ -101,6 +103,8 @@ class Position(NamedTuple):
 
 def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
     """The body of a request that creates or updates a subscription, without its nulls. Raises: InvalidArgument."""
+    if contains_secret(str(given.get(CONSUMERS))):  # This comes first, because the other refusals quote the value.
+        raise InvalidArgument("a consumer must not be the secret of a token. Give the token's name or id.")
     options = typed(
         given, Name=TEXT, Id=NUMBER, CreateNew=SWITCH, Query=TEXT, ChangeVector=TEXT, MentorNode=TEXT,
         PinToMentorNode=SWITCH, Disabled=SWITCH, IncludeDeletions=SWITCH, ArchivedDataProcessingBehavior=TEXT,
@@ -136,6 +140,11 @@ def _check_consumers(consumers: Sequence[str]) -> None:
 def consumers_of(entry: Entry) -> list[str]:
     """Return the names of the tokens and certificates that may consume a subscription; none: every reader may."""
     return list(entry.get(CONSUMERS, ()))
+
+
+def changes_consumers(options: Mapping[str, Any], entry: Entry) -> bool:
+    """Return whether checked options name other consumers than a subscription has."""
+    return CONSUMERS in options and consumer_keys(options[CONSUMERS]) != consumer_keys(consumers_of(entry))
 
 
 def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any]:

@@ -21,6 +21,7 @@ from pynori.documents.kinds import Kind
 from pynori.documents.stream.follower import Follower
 from pynori.documents.time_rules import archived_rule_in
 from pynori.errors import (
+    AlreadyExists,
     DatabaseClosed,
     DatabaseDoesNotExist,
     InvalidArgument,
@@ -44,6 +45,7 @@ from pynori.subscriptions.definitions import (
     Entry,
     Position,
     Store,
+    changes_consumers,
     checked_options,
     consumers_of,
     imported,
@@ -281,8 +283,8 @@ class Subscriptions(Part):
         settings = await self._settings(options)
         if name.strip() and name.lower() != entry["SubscriptionName"].lower():
             settings["SubscriptionName"] = name
-        if settings.get(CONSUMERS) == consumers_of(entry):
-            del settings[CONSUMERS]
+        if not changes_consumers(options, entry):
+            settings.pop(CONSUMERS, None)
         if all(entry.get(field) == value for field, value in settings.items()):
             return entry, False
         authorize(entry)
@@ -290,11 +292,19 @@ class Subscriptions(Part):
         return await self._change(entry, settings, request), True
 
     async def put_imported(self, state: Mapping[str, Any]) -> None:
-        """Create a subscription of a dump, unless it exists with the same query. Raises: PynoriError."""
+        """Create a subscription of a dump, unless it exists with the same query. An existing one is never changed.
+
+        Raises: AlreadyExists if the dump has another query or other consumers; PynoriError.
+        """
         options = checked_options(imported(state))
         known = self.store.get(options.get("Name", ""))
         if known is None or known["Query"] != options.get("Query"):
             await self.create(options)
+        elif changes_consumers(options, known):
+            raise AlreadyExists(
+                f"the subscription '{known['SubscriptionName']}' exists already, so the consumers in the dump were "
+                "left out. Set them with `pynori subscription update`."
+            )
 
     async def set_disabled(self, entry: Entry, is_disabled: bool) -> None:
         await self._change(entry, {"Disabled": is_disabled})

@@ -152,3 +152,71 @@ def test_the_command_line_sets_consumers(tmp_path) -> None:
     assert consumers_after("--start", "now") == ["mailer"]
     assert consumers_after("--consumer", "a", "--consumer", "b") == ["a", "b"]
     assert consumers_after("--any-consumer") == []
+
+
+def import_errors(node: Node, database: str, name: str, consumers: Any) -> str:
+    """Import a dump with one subscription, and return the result of the operation as text."""
+    subscription = {"SubscriptionName": name, "Query": "from Notes", "Consumers": consumers}
+    dump = {"BuildVersion": 60, "Subscriptions": [subscription]}
+    return node.root.send("POST", f"/databases/{database}/smuggler/import", dump).read().decode()
+
+
+@pytest.mark.parametrize("database", ["plain", "sharded"])
+def test_a_secret_is_neither_stored_nor_repeated(node: Node, database: str) -> None:
+    admin = node.bearer(**{database: "Admin"})
+    token, base = admin.token, f"/databases/{database}/subscriptions"
+    answers = []
+    for consumers in ([token], ["a", f"Bearer {token}\n"], [token.upper()], [token[:-1]], token, [[token]]):
+        options = {"Name": "secret", "Query": "from Notes", "Consumers": consumers, "CreateNew": True}
+        answers.append(admin.call("PUT", base, options, 400)["Message"])
+        answers.append(admin.call("POST", f"{base}/update", options, 400)["Message"])
+        answers.append(import_errors(node, database, "secret", consumers))
+    with open_as(node, admin, database) as db:
+        for consumers in ([token], token):
+            with pytest.raises(errors.InvalidArgument) as refusal:
+                db.subscribe("secret", "Notes", consumers=consumers)
+            answers.append(str(refusal.value))
+        assert "secret" not in [state.name for state in db.subscriptions()]
+    assert [answer for answer in answers if "name or id" not in answer] == []
+    assert token[-64:-48] not in f"{answers} {audit_lines(node.folder / 'Audit')}".lower()
+
+
+def test_the_command_line_refuses_a_secret(node: Node, tmp_path) -> None:
+    folder, token = str(tmp_path / "shop"), node.bearer(plain="Read").token
+    with pynori.open(folder) as db:
+        db.put("a", {}, collection="Mails")
+    result = CliRunner().invoke(cli, ["subscription", "create", folder, "mails", "from Mails", "--consumer", token])
+    said = f"{result.output} {result.exception}"
+    assert "name or id" in said
+    assert token[-64:-48] not in said
+
+
+def test_names_are_case_insensitive(node: Node) -> None:
+    rights = {"Name": "Postman", "SecurityClearance": "ValidUser", "Permissions": {"sharded": "Read"}}
+    token = node.root.call("POST", "/admin/tokens", rights, 201)["Token"]
+    create(node, "sharded", "cased", "pOSTMAN")
+    authority = node.certificates.authority_path
+    with pynori.open(f"{node.url}/sharded", token=token, authority=authority, topology_cache=False) as db:
+        assert [item.id for batch in db.subscribe("cased", timeout=0) for item in batch.items] == ["a"]
+
+
+@pytest.mark.parametrize("database", ["plain", "sharded"])
+def test_an_import_reports_the_consumers_that_it_leaves_out(node: Node, database: str) -> None:
+    create(node, database, "present")
+    assert "left out" in import_errors(node, database, "present", ["mailer"])
+    assert "Consumers" not in node.root.call("GET", f"/databases/{database}/subscriptions/state?name=present")
+    create(node, database, "equal", "a", "b")
+    assert "left out" not in import_errors(node, database, "equal", ["B", "a"])
+
+
+def test_a_reader_may_repeat_the_definition_in_other_words(node: Node) -> None:
+    worker = node.bearer(sharded="Read")
+    id = token_id(worker.token)
+    create(node, "sharded", "repeated", id, "mailer")
+    with open_as(node, worker, "sharded") as db:
+        assert len(list(db.subscribe("repeated", "Notes", consumers=["Mailer", id.upper(), id], timeout=0))) == 1
+        for condition in ("size > 1", db.collection("Notes").fields.size > 1):
+            with pytest.raises(errors.Forbidden, match="write"):
+                db.subscribe("repeated", "Notes", condition)
+        with pytest.raises(errors.Forbidden, match="write"):
+            db.subscribe("repeated", consumers=[id])

@@ -10,16 +10,17 @@ from pynori.errors import Forbidden
 from pynori.http.core.access import Permission
 from pynori.http.core.audit import about_caller
 from pynori.http.core.request import Request
+from pynori.security.consumers import consumer_keys
 from pynori.subscriptions.definitions import Entry, consumers_of
 
 
 def is_consumer(request: Request, entry: Entry) -> bool:
     """Return whether a subscription serves the caller of a request, who has read permission."""
     caller = request.caller
-    consumers = consumers_of(entry)
+    consumers = consumer_keys(consumers_of(entry))
     if not consumers or not caller.id:
         return True
-    if caller.name in consumers or caller.token_id in consumers:
+    if consumers & consumer_keys([caller.name, caller.token_id]):
         return True
     registration = request.server.state.certificates.get(caller.id)  # It knows the thumbprints before a renewal too.
     thumbprints = [consumer.upper() for consumer in consumers]

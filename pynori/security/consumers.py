@@ -1,0 +1,10 @@
+"""How the consumers of a subscription are compared, by servers and by clients."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+
+def consumer_keys(consumers: Iterable[str]) -> set[str]:
+    """Return what a list of consumers means. Order and repetition do not count, nor does case, as in token names."""
+    return {consumer.lower() for consumer in consumers}
