@@ -27,7 +27,7 @@ UNUSUAL = {
     "none": (
         "GET /, GET /build/version, GET /health/quick, GET /healthz, GET /livez, GET /readyz, "
         "GET /setup/alive, GET /studio, "
-        "GET /studio/{file}, DELETE /session"
+        "GET /studio/{file}, DELETE /session, OPTIONS /"
     ),
     "read": (
         "POST ~/attachments, POST ~/attachments/bulk, POST ~/docs, POST ~/docs/versions, POST ~/indexes/has-changed, "

@@ -127,4 +127,4 @@ def _is_public(request: Request) -> bool:
     has_body = b"transfer-encoding" in fields or fields.get(b"content-length", b"0") != b"0"
     if has_body or b"known-raft-index" in fields:
         return False
-    return route.path in PAGES or (route.method == "DELETE" and route.path == SESSION_PATH)
+    return route.path in PAGES if route.method == "GET" else (route.method, route.path) == ("DELETE", SESSION_PATH)
