@@ -22,12 +22,14 @@ from pynori.cli.terminal import say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
 from pynori.dumps.options import DumpOptions, types_of
 from pynori.dumps.result import KINDS
-from pynori.errors import InvalidArgument
-from pynori.importer.source import PulledStream
+from pynori.errors import Corrupt, InvalidArgument
+from pynori.importer.rows import BrokenFile
+from pynori.importer.source import PulledStream, peeked, unpacked
 from pynori.runtime.encodings import evident_encoding
 from pynori.runtime.log import one_line
 from pynori.runtime.rand import SystemRand
-from pynori.security.keys import key_in
+from pynori.security.keys import Key, key_in
+from pynori.security.sealed import MAGIC, is_sealed, read_sealed
 
 if TYPE_CHECKING:
     from pynori.embed.dumps import OpenFolder
@@ -158,9 +160,20 @@ class RemoteDump:
         with self._explained():
             self._client.request("POST", self._path("import"), form(), f"multipart/form-data; boundary={boundary}")
 
-    def receive(self, options: bytes) -> Iterator[bytes]:
+    def receive(self, file: IO[bytes], options: bytes) -> None:
+        """Write the server's dump to a file. Raises BrokenFile if it is incomplete."""
+        pieces = self._client.stream("POST", self._path("export"), options)
+
+        def copy_piece(size: int) -> bytes:
+            piece = next(pieces, b"")
+            file.write(piece)
+            return piece
+
         with self._explained():
-            yield from self._client.stream("POST", self._path("export"), options)
+            start, dump = peeked(io.BufferedReader(PulledStream(copy_piece)), len(MAGIC))
+            if not self._client.had_end_mark:
+                _require_end(start, dump, DumpOptions.from_json(options).key)
+            file.writelines(pieces)
 
     @contextmanager
     def _explained(self) -> Iterator[None]:
@@ -170,7 +183,7 @@ class RemoteDump:
         """
         try:
             yield
-        except ServerNotReachable:
+        except (ServerNotReachable, BrokenFile):
             with suppress(RequestFailed):
                 self.result()
             raise
@@ -178,6 +191,23 @@ class RemoteDump:
     def result(self) -> dict[str, Any]:
         paths = (database_path(self._database, f"/operations/{verb}") for verb in ("state", "kill"))
         return result_of(self._client, {"OperationId": self._id}, *paths)
+
+
+def _require_end(start: bytes, dump: IO[bytes], key: Key | None) -> None:
+    """Read a dump that begins with `start`, and raise BrokenFile unless its encryption, compression and JSON end."""
+    if key is not None and not is_sealed(start):
+        if len(start) < len(MAGIC):
+            raise BrokenFile("the dump is truncated")
+        return  # RavenDB has encrypted it, in a format that only RavenDB reads
+    last = b""
+    try:
+        text = unpacked(dump if key is None else read_sealed(dump, key, "the dump"))
+        while piece := text.read(limits.CHUNK_SIZE_BYTES):
+            last = piece.rstrip() or last
+    except Corrupt as error:
+        raise BrokenFile(str(error)) from None
+    if not last.endswith(b"}"):
+        raise BrokenFile("the dump is truncated")
 
 
 def report(done: str, result: Mapping[str, Any]) -> NoReturn:

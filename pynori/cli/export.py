@@ -6,6 +6,7 @@ import os
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, nullcontext
+from itertools import chain
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -22,6 +23,12 @@ from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.importer.extensions import extension_kind
+
+_NO_EVIDENT_END = (
+    "an incomplete export would go unnoticed: JSON lines have no end, and the response came through a proxy without "
+    "an end mark. The server is older than 0.4.0, or the proxy drops Pynori-End-Mark. "
+    "Use --format dump, --documents-only, or the server's own address."
+)
 
 
 class _Metadata(msgspec.Struct):
@@ -100,7 +107,7 @@ def _write_dump(
     else:
         with server_at(node_with(url, database), limits.DUMP_ANSWER_WAIT_MS) as client:
             remote = dumps.RemoteDump(client, database)
-            file.writelines(remote.receive(options))
+            remote.receive(file, options)
             result = remote.result()
     file.flush()
     return result
@@ -144,7 +151,11 @@ def _everything(client: HttpClient, database: str, collection: str | None) -> It
     """RavenDB lacks the route."""
     begun = bytearray()
     try:
-        for piece in client.stream("GET", database_path(database, "/export", {"collection": collection or ""})):
+        pieces = client.stream("GET", database_path(database, "/export", {"collection": collection or ""}))
+        first = next(pieces, b"")
+        if not client.is_end_evident:
+            end(exit_codes.FAILED, _NO_EVIDENT_END)
+        for piece in chain([first], pieces):
             ended, newline, rest = piece.rpartition(b"\n")
             if newline:
                 yield from bytes(begun + ended).split(b"\n")

@@ -89,6 +89,11 @@ class HttpClient:
         """Whether the last response had an end mark. RavenDB and Pynori before 0.4.0 send none."""
         return self._connection is not None and bool(self._connection.end_mark)
 
+    @property
+    def is_end_evident(self) -> bool:
+        """Whether `stream` raises if the last response is cut, whatever its format."""
+        return self._connection is not None and self._connection.is_end_evident
+
     def _send(
         self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str = JSON
     ) -> Connection:
@@ -120,9 +125,11 @@ class HttpClient:
                     self.close()
                     message = f"the response of {path} is larger than CLIENT_RESPONSE_SIZE_BYTES_MAX"
                     raise RequestFailed(connection.status, "", message)
+            content = b"".join(pieces)
+            connection.require_complete(content)
         except OSError as error:
             raise self._lost(error) from error
-        return b"".join(pieces)
+        return content
 
     def _dial(self) -> socket.socket:
         try:

@@ -118,6 +118,8 @@ class Node:
                     next(reply.pieces)  # from here on, its end closes the connection
                     return reply
                 reply.body = b"".join(connection.pieces())
+                if call.method != "HEAD":
+                    connection.require_complete(reply.body)
         except BaseException as error:
             connection.close()
             if isinstance(error, OSError):

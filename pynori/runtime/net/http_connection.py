@@ -14,6 +14,7 @@ import socket
 from collections.abc import Iterable, Iterator, Mapping
 
 import httptools
+import msgspec
 
 from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.net.address import Address
@@ -25,6 +26,7 @@ MARK_STREAMED = "streamed"  # only if the body is made while it is sent
 MARK_ALWAYS = "always"  # for a body whose format has no end of its own
 
 _MARK_NAME = END_MARK_FIELD.lower()
+_OWN_SERVER_NAMES = ("", "Kestrel")  # Pynori sends no Server field, and RavenDB names its web server
 _is_target = re.compile(r"[!-~]+").fullmatch
 _is_value = re.compile(r"[\t -~\x80-\xff]*").fullmatch
 
@@ -84,6 +86,19 @@ class Connection:
         """The mark with which the body of the last response must end, or "" if the server has named none."""
         return self._answer.fields.get(_MARK_NAME, "") if self.status == 200 else ""
 
+    @property
+    def is_end_evident(self) -> bool:
+        """Whether `pieces` raises if the body of the last response is cut, whatever its format.
+
+        Chunks show a cut only if the server itself has made them. A proxy that speaks HTTP/1.0 to the server makes
+        its own, and ends them in good order.
+        """
+        fields = self._answer.fields
+        if "content-length" in fields or self.end_mark:
+            return True
+        is_proxied = "via" in fields or fields.get("server", "") not in _OWN_SERVER_NAMES
+        return "transfer-encoding" in fields and not is_proxied
+
     def close(self) -> None:
         self.is_reusable = False
         self.socket.close()
@@ -133,6 +148,14 @@ class Connection:
         mark = self.end_mark
         return self._pieces_before(mark.encode("latin-1")) if mark else self._framed_pieces()
 
+    def require_complete(self, body: bytes) -> None:
+        """Raise ConnectionError if the body of the last response is only the beginning of its JSON or MessagePack."""
+        fields = self._answer.fields
+        if self.status not in (200, 201) or self.is_end_evident or "attachment-hash" in fields:
+            return
+        if _is_truncated(body, fields.get("content-type", "").partition(";")[0]):
+            raise ConnectionError("the response is incomplete")
+
     def _pieces_before(self, mark: bytes) -> Iterator[bytes]:
         held = b""
         for piece in self._framed_pieces():
@@ -178,3 +201,15 @@ class Connection:
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
             raise ConnectionError(f"the response is not HTTP: {data[:40]!r}") from error
         return len(data)
+
+
+def _is_truncated(body: bytes, media_type: str) -> bool:
+    """Return whether a body ends before its value does. Other defects are left to whoever decodes it."""
+    try:
+        if media_type == "application/json":
+            msgspec.json.decode(body, type=msgspec.Raw)
+        elif media_type == "application/msgpack":
+            msgspec.msgpack.decode(body, type=msgspec.Raw)
+    except msgspec.DecodeError as error:
+        return "truncated" in str(error) or not body.rstrip().endswith((b"}", b"]"))
+    return False
