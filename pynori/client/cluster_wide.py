@@ -71,9 +71,15 @@ def write(
         raise
     results = list(map(_result, commands, msgspec.json.decode(reply.body, type=_Response).results))
     router.note_written(node, (result.change_vector for result in results))
-    if commands and router.options.wait_for_replicas != "majority":  # a majority has agreed on it
-        await_replicas(router, database, node)
+    if commands:
+        await_replica_count(router, database, node)
     return results
+
+
+def await_replica_count(router: Router, database: str, node: Node) -> None:
+    """Wait for the replicas of a committed transaction, if the options give a number. A majority has agreed on it."""
+    if router.options.wait_for_replicas != "majority":
+        await_replicas(router, database, node)
 
 
 def _refuses_mode(error: PynoriError) -> bool:

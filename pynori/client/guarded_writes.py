@@ -20,6 +20,7 @@ from pynori.api.names import folded
 from pynori.api.records import ReceivedDocument, ReceivedResult, metadata_of
 from pynori.api.results import read_answer, received
 from pynori.api.unanswered import with_whole_id
+from pynori.client.cluster_wide import await_replica_count
 from pynori.client.http import database_path
 from pynori.client.node import Call
 from pynori.client.router import Router
@@ -106,6 +107,7 @@ def _send(router: Router, database: str, shapes: list[dict[str, Any]], unique: s
     router.note_written(
         node, (result.get("@change-vector") or result.get("ChangeVector") or "" for result in results_json)
     )
+    await_replica_count(router, database, node)
     return results_json
 
 

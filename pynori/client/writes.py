@@ -31,7 +31,7 @@ from pynori.api.results import read_answer, received
 from pynori.api.unanswered import result_of, shows, with_whole_id
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
-from pynori.client.router import REFUSED, Router
+from pynori.client.router import Router
 from pynori.documents.wire import (
     ELSEWHERE,
     NOT_STORED,
@@ -129,10 +129,11 @@ def await_replicas(router: Router, database: str, node: Node | None = None) -> N
         reply = router.exchange(node or router.next_node(), call, {})
     except NoAnswer as error:
         raise TimeoutExpired(f"the write is stored, but its replicas are not confirmed: {error}") from error
-    if reply.status in REFUSED:
-        raise TimeoutExpired(f"the write is stored, but its replicas are not confirmed: {reply.error()}")
-    if reply.status >= 400:
-        raise reply.error()
+    if reply.status < 400:
+        return
+    if isinstance(refusal := reply.error(), TimeoutExpired):
+        raise refusal
+    raise TimeoutExpired(f"the write is stored, but its replicas are not confirmed: {refusal}") from refusal
 
 
 def _replicas_query(router: Router) -> str:

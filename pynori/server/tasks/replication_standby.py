@@ -69,7 +69,8 @@ class ReplicationStandby(Part):
         self._noted = {link: self._noted.get(link, present) for link in links}
         for link in links:
             (vector, etag), id = self._noted[link], link.destination.task_id
-            if link.accepted >= etag:  # a tombstone that the link has passed is sent, or has been replaced
+            # A delayed link reaches no complete position while writes go on.
+            if (link.accepted if link.destination.delay_ms else link.complete) >= etag:
                 self._noted[link] = present
                 if vector != self._delivered(id):
                     key = TaskKey(self._database.name, self._group, id)
