@@ -32,7 +32,6 @@ from pynori.client.ids import ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
-from pynori.client.streams import streamed_results
 from pynori.documents.wire import KNOWN_INDEX_FIELD, LATEST_INDEX, UNIQUE_PREFIX, ChangePage, unique_mark
 from pynori.errors import (
     ConcurrencyError,
@@ -216,6 +215,8 @@ class ServerBackend(Backend):
         self, prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None,
         newest_first: bool,
     ) -> Scan[Document]:  # fmt: skip
+        from pynori.client.streams import streamed_results  # it loads the engine, which most clients never need
+
         check_scan(prefix, collection, start_after, skip, limit, newest_first)
         is_query = collection is not None and not newest_first
         query: dict[str, object] = {}
