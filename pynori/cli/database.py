@@ -101,6 +101,7 @@ def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> N
         return
     with server_at(url) as client:
         deleted = _describe_with_shards(client, name)
+        is_missing_shard = split_name(name)[1] is not None and not _nodes_of(client, name)
         if dry_run or (is_at_terminal() and not yes):
             nodes = ", ".join(_nodes_of(client, name))
             files = "keep its files" if keep_files else "its files"
@@ -114,7 +115,7 @@ def delete(url: str, name: str, keep_files: bool, yes: bool, dry_run: bool) -> N
             if nodes:
                 confirm(f"This deletes every copy of {deleted}, on node {nodes}.", name)
     if _delete(url, name, HardDelete=not keep_files):
-        say(f"{deleted} was deleted")
+        say(f"there is no {deleted}" if is_missing_shard else f"{deleted} was deleted")
 
 
 @command.command("add-node")
