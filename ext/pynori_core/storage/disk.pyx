@@ -35,7 +35,7 @@ cdef extern from "pynori_disk.h" nogil:
     const char* unsafe_filesystem "pyn_unsafe_filesystem"(int descriptor, int* lasting) noexcept
     void prefetch_descriptor "pyn_prefetch"(int descriptor, uint64_t offset, uint64_t size) noexcept
 
-    int O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_TRUNC, O_CLOEXEC, O_DIRECTORY, F_DUPFD_CLOEXEC, AT_FDCWD
+    int O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_TRUNC, O_CLOEXEC, O_DIRECTORY, F_DUPFD_CLOEXEC, AT_FDCWD, AT_REMOVEDIR
     int POSIX_FADV_RANDOM
     int posix_fadvise(int descriptor, long long offset, long long size, int advice) noexcept
     int PROT_READ, PROT_WRITE, MAP_SHARED
@@ -91,6 +91,9 @@ cdef extern from * nogil:
     }
     """
     int look_up "pyn_look_up"(int directory, const char* name, uint64_t* inode, uint64_t* size_bytes) noexcept
+    int mkdirat(int directory, const char* path, unsigned int mode) noexcept
+    int symlinkat(const char* target, int directory, const char* name) noexcept
+    int fsync(int descriptor) noexcept
     char* getcwd(char* buffer, size_t size) noexcept
     int dup3(int descriptor, int replaced, int flags) noexcept
 
@@ -118,6 +121,7 @@ cdef struct RealDisk:
     bint in_place                  # the directory was there before: only the data file has a temporary name
     char path[4096]                # the directory's final path
     char absolute_path[4096]       # the same, whatever becomes the working directory; "" if that is too long
+    char journals_path[4096]       # the target of the link `journals`, if there is one
     uint64_t inode                 # of the directory
     uint64_t journals_inode        # of the journals' directory
 
@@ -329,7 +333,7 @@ cdef bint leads_back(RealDisk* real, int journals) noexcept nogil:
 
 cdef int follow_journals(RealDisk* real, ErrorDetail* error) noexcept nogil:
     """Open the directory that the link `journals` names."""
-    cdef char target[4096]
+    cdef char* target = real.journals_path
     cdef long size = readlinkat(real.directory, b"journals", target, PATH_MAX_BYTES - 1)
     cdef int descriptor
     if size < 0:

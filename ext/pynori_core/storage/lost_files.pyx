@@ -5,7 +5,8 @@ commit confirms that the next opening would find the open files: that the folder
 and that the names of the data file, the seals and the needed journals still lead to them. A folder that was only moved
 takes its commits along.
 
-- A journal that has lost its name is copied back from its descriptor, and the commit goes on.
+- A journal that has lost its name is copied back from its descriptor, and the commit goes on. A separate folder of
+  journals and its links are made again first.
 - If that is impossible, the environment takes no more writes. What was committed is still in memory, and a last
   checkpoint saves it.
 - Without its data file or seals, the environment takes no more writes and can only be read.
@@ -61,11 +62,38 @@ cdef bint is_folder_replaced(RealDisk* real) noexcept nogil:
     return not real.unsettled and inode_at(AT_FDCWD, real.absolute_path) not in (0, real.inode)
 
 
+cdef void sync_folder(int directory, const char* path) noexcept nogil:
+    cdef int descriptor = openat(directory, path, O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    if descriptor >= 0:
+        fsync(descriptor)
+        close_descriptor(descriptor)
+
+
+cdef void restore_journal_links(RealDisk* real) noexcept nogil:
+    """Make the folder of the journals and the two links again, where they are missing. The caller checks the result."""
+    cdef stat_result former, made
+    symlinkat(real.journals_path, real.directory, b"journals")
+    if (mkdirat(real.directory, real.journals_path, 0o700) == 0 and fstat(real.journals, &former) == 0
+            and fstatat(real.directory, b"journals", &made, 0) == 0 and made.st_dev != former.st_dev):
+        unlinkat(real.directory, real.journals_path, AT_REMOVEDIR)  # the disk is unmounted, and would hide it later
+        return
+    symlinkat(real.absolute_path, real.directory, b"journals/database")
+    sync_folder(real.directory, b".")
+    sync_folder(real.directory, b"journals/..")
+    sync_folder(real.directory, b"journals")
+
+
 cdef bint follow_replaced_journals(RealDisk* real) noexcept nogil:
     """Go on in the folder that the link `journals` leads to now, and return whether that is possible."""
     cdef int descriptor
     cdef bint is_followed
-    if real.journals == real.directory or inode_at(real.directory, b"journals") in (0, real.journals_inode):
+    if real.journals == real.directory:
+        return True
+    if inode_at(real.directory, b"journals/database") == 0:
+        if inode_at(AT_FDCWD, real.absolute_path) == 0:
+            return True                    # the database was moved, perhaps together with its journals
+        restore_journal_links(real)
+    if inode_at(real.directory, b"journals") == real.journals_inode:
         return True
     descriptor = openat(real.directory, b"journals", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
     if descriptor < 0:

@@ -121,15 +121,36 @@ def test_no_write_is_acknowledged_into_a_folder_that_was_swapped_for_its_copy(tm
     assert ids_after_a_crash(tmp_path / "db", tmp_path / "copy") == {"kept"}
 
 
-def test_writes_follow_a_folder_of_journals_that_was_swapped_for_its_copy(tmp_path):
+def swap_journal_folder(folder: Path) -> None:
+    swap_for_copy(journal_folder(folder).resolve())
+
+
+def delete_journal_folder(folder: Path) -> None:
+    shutil.rmtree(journal_folder(folder).resolve())
+
+
+def delete_link_to_journals(folder: Path) -> None:
+    (folder / "journals").unlink()
+
+
+def delete_link_to_database(folder: Path) -> None:
+    (folder / "journals" / "database").unlink()
+
+
+@pytest.mark.parametrize(
+    "harm", [swap_journal_folder, delete_journal_folder, delete_link_to_journals, delete_link_to_database]
+)
+def test_writes_survive_the_loss_of_a_separate_folder_of_journals(tmp_path, harm):
     folder = tmp_path / "db"
     pynori.open(folder).close()
     move_journals(folder, tmp_path)
     with pynori.open(folder) as db:
         ids = fill_several_journals(db)
-        swap_for_copy(journal_folder(folder).resolve())
+        harm(folder)
         ids |= {db.put(f"new/{number}", {"noise": os.urandom(40_000).hex()}).id for number in range(12)}
         assert ids_after_a_crash(folder, tmp_path / "copy") == ids
+    with pynori.open(folder) as db:
+        assert len(db) == len(ids)
 
 
 def test_a_folder_that_is_moved_takes_its_writes_along(tmp_path, monkeypatch):
