@@ -10,7 +10,7 @@ import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
-from pynori.runtime.imports import abandon_foreign_imports
+from pynori.runtime.system.imports import abandon_foreign_imports
 
 if TYPE_CHECKING:
     from pynori import errors

@@ -3,17 +3,17 @@
 import pytest
 
 from tests.cluster import raft_mutants, swim_mutants
+from tests.keyvalue import mutants as keyvalue_mutants
 from tests.planting import ROOT, Mutant
 from tests.robustness.simulation import mutants
-from tests.shards import mutants as shard_mutants
-from tests.system.kv_service import mutants as kv_mutants
+from tests.system.keyvalue import mutants as kv_mutants
 
 TABLES = {
     "raft": raft_mutants.MUTANTS,
     "swim": swim_mutants.MUTANTS,
     "nodes": mutants.MUTANTS,
     "key-value": kv_mutants.MUTANTS,
-    "shards": shard_mutants.MUTANTS,
+    "keyvalue": keyvalue_mutants.MUTANTS,
 }
 
 
@@ -32,6 +32,6 @@ def test_each_edit_has_its_place(mutant: Mutant) -> None:
 
 
 def test_each_bug_of_the_core_is_planted_in_the_shards_or_cannot_occur_there() -> None:
-    planted, excluded = shard_mutants.MUTANTS.keys(), shard_mutants.NOT_APPLICABLE.keys()
+    planted, excluded = keyvalue_mutants.MUTANTS.keys(), keyvalue_mutants.NOT_APPLICABLE.keys()
     assert raft_mutants.MUTANTS.keys() - planted == excluded
-    assert all(mutant.test for mutant in shard_mutants.MUTANTS.values())
+    assert all(mutant.test for mutant in keyvalue_mutants.MUTANTS.values())

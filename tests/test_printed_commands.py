@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from pynori.cli.main import VERBS
-from pynori.runtime.commands import format_command, format_group_command
-from pynori.runtime.node_names import NodeNames
+from pynori.runtime.reporting.commands import format_command, format_group_command
+from pynori.runtime.reporting.node_names import NodeNames
 
 ROOT = Path(__file__).resolve().parents[1]
 VALUE = "\0"  # stands for a value that a message inserts

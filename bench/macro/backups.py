@@ -24,8 +24,8 @@ from harness import document
 from node import Node, bulk_bodies, serving
 
 from pynori import limits
-from pynori.runtime.resources import private_bytes
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
+from pynori.runtime.system.resources import private_bytes
 
 CALM_SECONDS = 2
 SCRIPT = """

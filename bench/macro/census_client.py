@@ -17,7 +17,7 @@ from census_rows import Request
 from harness import processor_seconds
 from replay import Figures, Operation, with_serial
 
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 
 # The members of a response that hold its results, at any depth.
 RESULT_KEYS = frozenset((

@@ -29,7 +29,7 @@ from pynori.documents.series.times import time_of, time_text
 from pynori.documents.uploads import Upload
 from pynori.dumps.segments import segments_of
 from pynori.limits import QUERY_NEIGHBOUR_MS
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 
 DATABASE_ID = "A" * 22
 MOMENT = "2026-01-01T00:00:00.0000000Z"

@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from pynori.drill.launcher import LaunchedServer
-from pynori.runtime.cpu_time import cpu_time_ms
-from pynori.runtime.resources import private_bytes
+from pynori.runtime.system.cpu_time import cpu_time_ms
+from pynori.runtime.system.resources import private_bytes
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parent.parent

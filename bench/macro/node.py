@@ -24,7 +24,7 @@ from typing import Any
 from harness import Served, fetch
 from queries import orders
 
-from pynori.runtime.resources import private_bytes
+from pynori.runtime.system.resources import private_bytes
 
 BULK_DOCUMENTS = 10_000
 QUIET_SECONDS = 12

@@ -24,7 +24,7 @@ import httptools
 import uvloop
 from harness import document, free_port, processor_seconds
 
-from pynori.runtime.resources import private_bytes
+from pynori.runtime.system.resources import private_bytes
 from pynori.security.contexts import new_context, trust
 from pynori.security.issuing import issue, rsa_key
 

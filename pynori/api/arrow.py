@@ -25,7 +25,7 @@ from pynori.api.mapping import shapes
 from pynori.api.mapping.vector import as_vector
 from pynori.api.values import plain
 from pynori.errors import InvalidArgument
-from pynori.runtime.imports import loaded
+from pynori.runtime.system.imports import loaded
 
 try:
     import pyarrow as pa

@@ -39,10 +39,10 @@ from pynori.errors import (
     from_engine,
     with_our_errors,
 )
-from pynori.runtime.locking import Locked
-from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling.threads import run_aside
-from pynori.runtime.weak_set import SharedWeakSet
+from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.threadsafe.locking import Locked
+from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 
 if TYPE_CHECKING:
     from pynori_core.documents import Batch

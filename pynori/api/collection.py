@@ -33,7 +33,7 @@ from pynori.errors import (
     InvalidArgument,
     with_our_errors,
 )
-from pynori.runtime.clock import SystemClock, wire_time
+from pynori.runtime.time.clock import SystemClock, wire_time
 
 if TYPE_CHECKING:
     from pynori.api.extensions import Attachments, Counters, Revision, TimeSeries

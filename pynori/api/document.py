@@ -11,7 +11,7 @@ import msgspec
 from pynori.api.names import collection_of_id, plural
 from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidArgument, InvalidJson
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
     from pynori.api.records import Stored, Written

@@ -18,7 +18,7 @@ from pynori.api.querying.matching import Matching
 from pynori.api.querying.rql import ALWAYS
 from pynori.api.records import ReceivedDocument, Stored
 from pynori.errors import ConcurrencyError, DocumentDoesNotFit, LimitExceeded
-from pynori.runtime.clock import SystemClock, wire_time
+from pynori.runtime.time.clock import SystemClock, wire_time
 
 MIGRATIONS = "@migrations"
 Function = Callable[[Document], object]

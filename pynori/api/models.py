@@ -29,7 +29,7 @@ from pynori.api.names import NAMES_CACHED, folded, plural
 from pynori.api.records import ReceivedDocument
 from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
-from pynori.runtime.cache import LruCache
+from pynori.runtime.threadsafe.cache import LruCache
 
 if TYPE_CHECKING:
     from pynori.api.mapping.vector_batch import VectorBatch

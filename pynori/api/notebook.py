@@ -7,7 +7,7 @@ from html import escape
 from typing import Any, Protocol
 
 from pynori.api.columns import cell_text, shortened
-from pynori.runtime.imports import loaded
+from pynori.runtime.system.imports import loaded
 
 
 class Browsable(Protocol):

@@ -25,10 +25,10 @@ from pynori.api.backend import Backend, Query
 from pynori.documents.shortening import shortened
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, RouteNotFound, with_our_errors
 from pynori.rql.outline import outline
+from pynori.runtime.files.studio_files import PAGE_FIELDS, START, page_files
 from pynori.runtime.net.address import SERVER, Address
-from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import threads
-from pynori.runtime.studio_files import PAGE_FIELDS, START, page_files
+from pynori.runtime.system.rand import SystemRand
 
 PAGE_SIZE_DEFAULT = 100
 PAGE_SIZE_MAX = 2**31 - 1

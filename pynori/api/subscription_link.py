@@ -26,7 +26,7 @@ from pynori.errors import (
     Unavailable,
     error_of_code,
 )
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 
 VERSION = 51_000
 ENDS: dict[str, type[PynoriError]] = {

@@ -31,8 +31,8 @@ from pynori.errors import (
     PynoriError,
     SubscriptionInUse,
 )
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.rand import SystemRand, guid
+from pynori.runtime.system.rand import SystemRand, guid
+from pynori.runtime.time.clock import SystemClock
 from pynori.security.consumers import consumer_keys
 
 T = TypeVar("T")

@@ -20,7 +20,7 @@ from importlib import import_module
 from typing import Any
 
 import pynori
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 
 _TRACED = {
     "database.Database": "get get_json query put update delete transaction put_index delete_index backup "

@@ -9,7 +9,7 @@ import msgspec
 from pynori.api.backend import Command
 from pynori.api.document import METADATA, WRITE_ID, decode
 from pynori.api.records import ReceivedResult, Stored
-from pynori.runtime.rand import SystemRand, guid
+from pynori.runtime.system.rand import SystemRand, guid
 
 
 def shows(command: Command, stored: Stored | None) -> bool:

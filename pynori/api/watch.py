@@ -16,7 +16,7 @@ from pynori.api.models import Model
 from pynori.api.results import received
 from pynori.documents.wire import ChangedDocument
 from pynori.errors import DatabaseClosed, NodesNotReachable
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 
 T = TypeVar("T")
 _now_ms = SystemClock().monotonic_ms

@@ -16,7 +16,7 @@ from pynori.backup.destinations_base import Archived
 from pynori.backup.files import FileReader, Summary
 from pynori.backup.names import BackupFile, Chain
 from pynori.errors import BackupDoesNotExist, Corrupt, InvalidArgument, StorageFailed
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 
 WITHOUT_MAJORITY: Final = "its node was cut off from the majority of the cluster, and may have missed changes"
 

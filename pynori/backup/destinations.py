@@ -12,7 +12,7 @@ from typing import BinaryIO, cast
 from pynori.backup.destinations_base import UNFINISHED_SUFFIX, Destination, Entry, Sink, checked_name
 from pynori.backup.destinations_s3 import BUCKET_PREFIX, Bucket, settings_at
 from pynori.errors import DiskFull, InvalidArgument, StorageFailed
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
 
 __all__ = ["BUCKET_PREFIX", "Bucket", "Destination", "Entry", "Folder", "destination_at"]
 

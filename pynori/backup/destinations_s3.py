@@ -26,9 +26,9 @@ import msgspec
 from pynori import limits
 from pynori.backup.destinations_base import UNFINISHED_SUFFIX, Archived, Destination, Entry, Sink, checked_name
 from pynori.errors import InvalidArgument, StorageFailed
-from pynori.runtime.extras import require_extra
 from pynori.runtime.net.address import PORTS, Address
 from pynori.runtime.scheduling import jobs, threads
+from pynori.runtime.system.extras import require_extra
 
 if TYPE_CHECKING:
     from obstore.store import ClientConfig, RetryConfig, S3Credential, S3Store

@@ -16,7 +16,7 @@ from pynori import limits
 from pynori.backup.destinations_base import Sink
 from pynori.backup.names import Kind
 from pynori.errors import Corrupt, StorageFailed, WrongKey
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 from pynori.security.keys import Key
 from pynori.security.sealed import SealedWriter, read_sealed
 

@@ -22,8 +22,8 @@ from pynori import limits
 from pynori.backup.source import Source
 from pynori.errors import Corrupt
 from pynori.indexes.folders import BESIDE, IndexFolders
-from pynori.runtime import log
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.reporting import log
 from pynori.security.keys import Key
 
 _LAST_TXN: Final = 2**63  # none comes after it, so none is lost

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from pynori.backup.destinations import Destination, Folder
 from pynori.errors import StorageFailed
-from pynori.runtime.rand import Rand, guid
+from pynori.runtime.system.rand import Rand, guid
 
 
 def probe(destination: Destination, rand: Rand) -> str:

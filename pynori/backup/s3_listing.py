@@ -18,9 +18,9 @@ from xml.etree import ElementTree
 
 from pynori import limits
 from pynori.backup.destinations_base import Entry
-from pynori.runtime.clock import SystemClock
 from pynori.runtime.net.address import host_and_path
 from pynori.runtime.scheduling import threads
+from pynori.runtime.time.clock import SystemClock
 
 
 @dataclass(frozen=True, slots=True)

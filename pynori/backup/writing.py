@@ -26,10 +26,10 @@ from pynori.backup.index_images import image_pieces
 from pynori.backup.source import Moment, Source
 from pynori.backup.working import Check, go_on
 from pynori.errors import with_our_errors
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.background import background_of
+from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
 
 _now_ms = SystemClock().monotonic_ms

@@ -31,7 +31,7 @@ from pynori.cdc.streaming import Activity, Stream
 from pynori.cdc.undo import undo_harmful
 from pynori.cdc.writer import Writer
 from pynori.errors import OperationFailed, StatementFailed
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 from pynori.sql.addresses import SqlAddress
 from pynori.sql.postgresql import Session
 

@@ -12,7 +12,7 @@ from pynori.cdc.loading import among
 from pynori.cdc.mapping import Key, MappedTable, document_id, sql_names
 from pynori.cdc.writer import Writer
 from pynori.errors import StatementFailed
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 from pynori.sql.postgresql import Session
 
 _SEARCH_MS_MAX = 5_000  # the stream waits meanwhile

@@ -15,7 +15,7 @@ from pynori.cdc.catalog import Identity, Member, read_members
 from pynori.cdc.publications import Publication, read_listings, read_publication, refusals
 from pynori.cdc.setup import Alteration, Step, WritesRefused, identity_statement, run_step
 from pynori.errors import OperationFailed, StatementFailed
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 from pynori.sql.connections import quote_name
 from pynori.sql.postgresql import Session
 

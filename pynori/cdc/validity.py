@@ -12,7 +12,7 @@ from pynori.cdc.fingerprints import Observation
 from pynori.cdc.mapping import MappedTable
 from pynori.cdc.state import State
 from pynori.cdc.writer import Writer
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 from pynori.sql.postgresql import Session
 
 Observations = Mapping[MappedTable, Observation]

@@ -30,7 +30,7 @@ from pynori.errors import (
     Unavailable,
     with_our_errors,
 )
-from pynori.runtime.clock import Clock
+from pynori.runtime.time.clock import Clock
 from pynori.sql.postgresql import Interrupted
 from pynori.text.filters import lower
 

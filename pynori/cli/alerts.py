@@ -12,7 +12,7 @@ from pynori.cli.nodes import NODE_AS_TAG, names_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import with_query
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.sharding.shard_names import describe_group
 
 
 @click.command

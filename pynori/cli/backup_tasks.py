@@ -17,8 +17,8 @@ from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
-from pynori.runtime.durations import timespan_text
 from pynori.runtime.scheduling import threads
+from pynori.runtime.time.durations import timespan_text
 from pynori.security.keys import key_in
 
 SERVER_WIDE = "/admin/configuration/server-wide"

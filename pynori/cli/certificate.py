@@ -22,9 +22,9 @@ from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
 from pynori.client.tls import variable_of
 from pynori.errors import AlreadyExists, PynoriError
-from pynori.runtime.commands import format_command
-from pynori.runtime.extras import require_extra
 from pynori.runtime.net.address import SERVER
+from pynori.runtime.reporting.commands import format_command
+from pynori.runtime.system.extras import require_extra
 from pynori.security.files import write_private
 
 ROUTE = "/admin/certificates"

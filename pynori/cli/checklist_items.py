@@ -14,8 +14,8 @@ import msgspec
 
 from pynori.cli.columns import size
 from pynori.cli.nodes import names_of
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.sharding.shard_names import describe_group
+from pynori.runtime.time.clock import SystemClock
 
 Json = dict[str, Any]
 Result = tuple[str, str]

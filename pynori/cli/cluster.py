@@ -13,8 +13,8 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import RequestFailed, with_query
-from pynori.runtime.commands import format_command
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.reporting.commands import format_command
+from pynori.runtime.sharding.shard_names import describe_group
 
 
 @click.group

@@ -16,8 +16,8 @@ from pynori.cli.nodes import NODE_AS_TAG, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, say, show
 from pynori.client.http import ServerNotReachable, with_query
-from pynori.runtime import thread_report
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.system import thread_report
+from pynori.runtime.time.clock import SystemClock
 
 _WAIT_MS = 45_000  # a node gives up on another one much earlier
 

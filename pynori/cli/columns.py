@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
-from pynori.runtime.log import one_line
+from pynori.runtime.reporting.log import one_line
 
 Cell = str | int | float | None
 

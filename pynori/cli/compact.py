@@ -60,8 +60,8 @@ def compact_closed(directory: Path) -> tuple[int, int]:
     from pynori_core.tools import Compaction
 
     from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES
-    from pynori.runtime.folders import sync_directory
-    from pynori.runtime.replacement import finish_replacement, replace_files
+    from pynori.runtime.files.folders import sync_directory
+    from pynori.runtime.files.replacement import finish_replacement, replace_files
     from pynori.server.databases.compaction import size_bytes
 
     finish_replacement(directory)

@@ -11,11 +11,11 @@ from pynori.cli.caution import DRY_RUN, YES, confirm, is_at_terminal, say_losses
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.nodes import NODE_AS_TAG, name_of, names_of, with_names
 from pynori.cli.server import URL, server_at
-from pynori.cli.shard_option import SHARD
+from pynori.cli.sharding_option import SHARD
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, with_query
 from pynori.errors import RouteNotFound
-from pynori.runtime.shard_names import describe_group, split_name
+from pynori.runtime.sharding.shard_names import describe_group, split_name
 
 VERIFY_WAIT_MS = 24 * 3_600_000  # the server reads all items before it responds
 

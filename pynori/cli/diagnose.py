@@ -14,7 +14,7 @@ from pynori.cli.nodes import NODE_AS_TAG, name_of, with_names
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, print_json, say, show
 from pynori.client.http import database_path, with_query
-from pynori.runtime.log import LEVELS
+from pynori.runtime.reporting.log import LEVELS
 from pynori.runtime.scheduling import threads
 
 Json = dict[str, Any]

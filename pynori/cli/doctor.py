@@ -16,7 +16,7 @@ from pynori.cli import exit_codes
 from pynori.cli.columns import size
 from pynori.cli.terminal import AS_JSON, end, print_json, show
 from pynori.config import Settings
-from pynori.runtime import machine, resources
+from pynori.runtime.system import machine, resources
 
 GIB = 1_024 * limits.MIB
 OPEN_FILES_MIN = 8_192  # for 256 loaded databases with a few indexes each, and their clients

@@ -17,8 +17,8 @@ import pynori
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end, say, show
 from pynori.limits import MIB
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
     from pynori.drill.run import Drill, Outcome

@@ -25,9 +25,9 @@ from pynori.dumps.result import KINDS
 from pynori.errors import Corrupt, InvalidArgument
 from pynori.importer.rows import BrokenFile
 from pynori.importer.source import PulledStream, peeked, unpacked
-from pynori.runtime.encodings import evident_encoding
-from pynori.runtime.log import one_line
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.files.encodings import evident_encoding
+from pynori.runtime.reporting.log import one_line
+from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key, key_in
 from pynori.security.sealed import MAGIC, is_sealed, read_sealed
 

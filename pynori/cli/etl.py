@@ -18,8 +18,8 @@ from pynori.cli.nodes import name_of
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
-from pynori.runtime.commands import format_command, format_options
-from pynori.runtime.encodings import BYTE_ORDER_MARK, evident_encoding
+from pynori.runtime.files.encodings import BYTE_ORDER_MARK, evident_encoding
+from pynori.runtime.reporting.commands import format_command, format_options
 
 DATABASE = click.argument("database")
 NAME = click.argument("name")

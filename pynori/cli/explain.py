@@ -17,7 +17,7 @@ from pynori.errors import InvalidQuery
 from pynori.rql.ast import Call, Query
 from pynori.rql.format import format_query
 from pynori.rql.parser import parse
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 
 LABEL_SIZE = 11
 

@@ -67,7 +67,7 @@ def using(path: Path) -> Iterator[None]:
     require_owner(path)
     try:
         if path.is_dir():
-            from pynori.runtime.replacement import finish_replacement
+            from pynori.runtime.files.replacement import finish_replacement
 
             finish_replacement(path)
         yield

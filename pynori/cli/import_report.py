@@ -18,8 +18,8 @@ from pynori.importer.reader import Reader
 from pynori.importer.rejected import Rejection
 from pynori.importer.rows import BrokenFile
 from pynori.importer.run import Counts
-from pynori.runtime.clock import Clock, SystemClock
-from pynori.runtime.log import one_line
+from pynori.runtime.reporting.log import one_line
+from pynori.runtime.time.clock import Clock, SystemClock
 
 ShowProgress = Callable[[str, int, int | None], None]  # what is done, bytes read, all bytes
 _CLEAR_LINE = "\r\x1b[K"

@@ -12,7 +12,7 @@ from pynori.cli.caution import DRY_RUN, show_dry_run
 from pynori.cli.files import DIRECTORY, using
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.terminal import end, say
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
 from pynori.security.key_ring import KEYS, KeyRing, has_ring
 from pynori.security.keys import Key
 from pynori.server.process.data_directory import DataDirectory

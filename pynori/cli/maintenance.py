@@ -14,13 +14,13 @@ from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, say_losses, show_dry_run
 from pynori.cli.nodes import NODE_AS_TAG, forget_names, name_of, names_of, with_names
 from pynori.cli.server import URL, node_with, server_at
-from pynori.cli.shard_option import SHARD
+from pynori.cli.sharding_option import SHARD
 from pynori.cli.terminal import end, say, show, show_bytes
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.commands import format_command
+from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
-from pynori.runtime.shard_names import describe_group, split_name
+from pynori.runtime.sharding.shard_names import describe_group, split_name
+from pynori.runtime.time.clock import SystemClock
 
 CALL_WAIT_MS = 3_600_000  # the server changes every database before it responds
 STALL_MS = 45_000  # a copy whose source or target is down for so long is not waited for

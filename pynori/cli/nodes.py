@@ -1,6 +1,7 @@
-"""How subcommands take and show nodes: by name, which is the NodeId or else the tag. See `runtime/node_names.py`.
+"""How subcommands take and show nodes: by name, which is the NodeId or else the tag.
 
 A subcommand asks its server for the names once, when it first needs one. Without a response, nodes keep their tags.
+See `runtime/reporting/node_names.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from pynori.cli import exit_codes
 from pynori.cli.server import server_at, server_url
 from pynori.cli.terminal import end
 from pynori.client.http import RequestFailed, ServerNotReachable
-from pynori.runtime.node_names import BY_ID, BY_TAG, NO_NAMES, NodeNames
+from pynori.runtime.reporting.node_names import BY_ID, BY_TAG, NO_NAMES, NodeNames
 
 _NAMES = "pynori.node_names"  # their key in click's context
 

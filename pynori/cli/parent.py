@@ -7,7 +7,7 @@ import os
 import stat
 
 from pynori import limits
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 STDIN = 0  # its descriptor
 # What RavenDB's embedded packages write to the server's input. Those of version 4 write `q`, and then confirm it.

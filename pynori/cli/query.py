@@ -20,8 +20,8 @@ from pynori.cli.keys import with_keys
 from pynori.cli.place import database_at
 from pynori.cli.server import URL
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_csv
-from pynori.runtime.log import one_line
 from pynori.runtime.net.address import with_scheme
+from pynori.runtime.reporting.log import one_line
 
 FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
 

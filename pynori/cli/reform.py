@@ -78,7 +78,7 @@ def detach(directory: Path, yes: bool, dry_run: bool) -> None:
     """
     from pynori.cluster.state.detaching import plan_detachment
     from pynori.cluster.state.folder_marks import mark_as_detached
-    from pynori.runtime.rand import SystemRand
+    from pynori.runtime.system.rand import SystemRand
 
     writes = yes and not dry_run
     with _planned(directory, ()) as (store, plan):
@@ -99,7 +99,7 @@ def _planned(directory: Path, others: tuple[Path, ...]) -> Iterator[tuple[Store,
     """Hold the data directory of a stopped node, and give its store with the plan for a cluster of one."""
     from pynori.cluster.consensus.store import Store
     from pynori.cluster.state.reforming import plan_reformation
-    from pynori.runtime.clock import SystemClock
+    from pynori.runtime.time.clock import SystemClock
     from pynori.server.process.data_directory import DataDirectory
 
     for path in (directory, *others):
@@ -142,10 +142,10 @@ def _responds(url: str, topology_id: str) -> bool:
 
 async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reformation, writes: bool) -> list[int]:
     """Returns the shards of which no replica is left."""
-    from pynori.server.kv.hosting import folder_of, forget_old_copy
+    from pynori.keyvalue.disk import LsmDisk
+    from pynori.keyvalue.reforming import copy_replica, make_only_voter, reach_of
+    from pynori.server.keyvalue.hosting import folder_of, forget_old_copy
     from pynori.server.process.data_directory import SHARDS
-    from pynori.shards.disk import LsmDisk
-    from pynori.shards.reforming import copy_replica, make_only_voter, reach_of
 
     if not plan.started or not plan.keeps_shards:
         return plan.started
@@ -174,7 +174,7 @@ async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reform
 def _shards_of(directory: Path, plan: Reformation) -> Path:
     """The folder with the shards of another node of the same cluster. Raises: InvalidArgument."""
     from pynori.cluster.consensus.store import SMALL_TABLES, Store
-    from pynori.server.kv.hosting import folder_of
+    from pynori.server.keyvalue.hosting import folder_of
     from pynori.server.process.data_directory import SHARDS
 
     with closing(Store.open(directory / "System", key_of(directory / "System"))) as store:

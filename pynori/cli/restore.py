@@ -21,7 +21,7 @@ from pynori.cli.place import ending_on_errors
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.errors import BackupDoesNotExist, InvalidArgument
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import key_in
 
 TIME = re.compile(r"(\d{4}-\d\d-\d\d)?[T ]?(?:(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-]\d\d:?\d\d)?)?")

@@ -29,11 +29,12 @@ from pynori.cli.parent import watch_parent
 from pynori.cli.terminal import end, show
 from pynori.config import Loaded, Settings, load
 from pynori.errors import BadSetting, CannotStart, PynoriError
-from pynori.runtime import log, resources, thread_report
-from pynori.runtime.commands import format_command
 from pynori.runtime.net.address import Address, is_loopback, is_wildcard
 from pynori.runtime.net.sockets import require_free
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
+from pynori.runtime.system import resources, thread_report
 
 if TYPE_CHECKING:
     from pynori.http.connection.listener import Listener
@@ -161,7 +162,7 @@ def _require_addresses(settings: Settings, address: Address | None) -> None:
         with _named("ServerUrl", address):
             require_free(address)
     if settings.rpc_addr is not None:
-        from pynori.http.grpc.listener import require_library
+        from pynori.http.keyvalue.listener import require_library
 
         require_library()
         rpc_address = Address.parse(settings.rpc_addr, "tcp")
@@ -187,7 +188,7 @@ async def _listen_for_rpc(main: Listener, listeners: contextlib.ExitStack) -> Li
     server, settings = main.server, main.server.settings
     if server.kv is None or settings.rpc_addr is None:
         return None
-    from pynori.http.grpc.listener import listen_for_rpc
+    from pynori.http.keyvalue.listener import listen_for_rpc
 
     address = Address.parse(settings.rpc_addr, "tcp")
     with _named("RpcAddress", address, "--rpc-addr"):

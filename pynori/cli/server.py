@@ -15,9 +15,9 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, wi
 from pynori.client.tls import client_tls, variable_of
 from pynori.errors import BadRequest, Forbidden
 from pynori.limits import CLIENT_TIMEOUT_MS
+from pynori.runtime.files.studio_files import START
 from pynori.runtime.net.address import SERVER, host_and_path, with_scheme
 from pynori.runtime.net.sockets import ClientTls, HandshakeFailed
-from pynori.runtime.studio_files import START
 
 Verb = TypeVar("Verb", bound=Callable[..., Any])
 

@@ -16,7 +16,7 @@ from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, with_query
 from pynori.errors import RouteNotFound
-from pynori.runtime.commands import format_command
+from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.scheduling import threads
 
 COUNT = click.IntRange(1, limits.DATABASE_SHARDS_MAX)

@@ -10,7 +10,7 @@ from typing import Any, NoReturn
 
 import click
 
-from pynori.runtime.log import one_line
+from pynori.runtime.reporting.log import one_line
 
 AS_JSON = click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
 

@@ -13,8 +13,8 @@ from pynori.cli.rights import describe_permissions, rights_of, with_rights
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import with_query
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.log import mask_tokens
+from pynori.runtime.reporting.log import mask_tokens
+from pynori.runtime.time.clock import SystemClock
 from pynori.security.tokens import token_id
 
 ROUTE = "/admin/tokens"

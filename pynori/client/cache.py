@@ -19,9 +19,9 @@ from pynori.client.node import Call, Reply
 from pynori.client.router import Router
 from pynori.documents.wire import ChangePage
 from pynori.errors import PynoriError
-from pynori.runtime.cache import LruCache
-from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling import threads
+from pynori.runtime.threadsafe.cache import LruCache
+from pynori.runtime.time.clock import SystemClock
 
 ENTRY_SIZE_BYTES = 1_000  # beside its texts
 DEFINITIONS_TRUSTED_MS = 1_000

@@ -28,8 +28,8 @@ from pynori.errors import (
     TimeoutExpired,
     UnknownOutcome,
 )
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.time.clock import SystemClock
 
 REQUEST_ID_KEY = "raft-request-id"
 _now_ms = SystemClock().monotonic_ms

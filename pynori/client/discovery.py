@@ -15,7 +15,7 @@ from pynori import limits
 from pynori.api.options import Options
 from pynori.client.http import with_query
 from pynori.client.node import Call, NoAnswer, Node
-from pynori.client.shards import ListedShard
+from pynori.client.sharding import ListedShard
 from pynori.errors import (
     CODE_FIELD,
     Conflict,

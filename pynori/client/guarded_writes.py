@@ -26,8 +26,8 @@ from pynori.client.node import Call
 from pynori.client.router import Router
 from pynori.documents.wire import UNIQUE_KEY
 from pynori.errors import ClusterTransactionConcurrency, CollectionMismatch, ConcurrencyError
-from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling.threads import sleep
+from pynori.runtime.system.rand import SystemRand
 
 Versions = Mapping[str, ReceivedDocument]  # by lower-case id
 

@@ -13,7 +13,7 @@ from pynori.client.bulk_insert import IdRanges
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.router import Router
-from pynori.runtime.locking import Locked
+from pynori.runtime.threadsafe.locking import Locked
 
 
 class _Asker:

@@ -17,10 +17,10 @@ from pynori import limits
 from pynori.api.cancellation import on_cancel
 from pynori.documents.wire import LITERAL_IDS_FIELD, Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
-from pynori.runtime.idle_pool import IdlePool
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_STREAMED, Connection
 from pynori.runtime.net.sockets import ClientTls, dial_blocking
+from pynori.runtime.threadsafe.idle_pool import IdlePool
 
 # Maps the properties of an error response to the attributes of the exception.
 ATTRIBUTES = {

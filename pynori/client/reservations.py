@@ -27,9 +27,9 @@ from pynori.client.node import Call, Node
 from pynori.client.router import Router
 from pynori.documents.wire import counts_of, covers, merged
 from pynori.errors import ClusterTransactionConcurrency, OutcomeNotKnown, PynoriError, RequestTimeout, TimeoutExpired
-from pynori.runtime.clock import SystemClock, wire_time
-from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import threads
+from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.time.clock import SystemClock, wire_time
 
 _clock = SystemClock()
 

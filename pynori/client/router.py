@@ -24,7 +24,7 @@ from pynori.api.tracing import is_tracing, traced_request
 from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
-from pynori.client.shards import Shard, ShardTable
+from pynori.client.sharding import Shard, ShardTable
 from pynori.documents.wire import PREFERRED_FIELD, TICKET_FIELD, Counts, counts_of, covers, merged
 from pynori.errors import (
     CODE_FIELD,
@@ -38,9 +38,9 @@ from pynori.errors import (
     RequestTimeout,
     WrongShard,
 )
-from pynori.runtime.clock import SystemClock
 from pynori.runtime.net.address import Address
 from pynori.runtime.scheduling import threads
+from pynori.runtime.time.clock import SystemClock
 
 BALANCES: dict[str, ReadBalance] = {"None": "none", "RoundRobin": "round_robin", "FastestNode": "fastest"}
 REFUSED = (408, 410, 503)  # the node has changed nothing, and another may do better

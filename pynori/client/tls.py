@@ -8,8 +8,8 @@ from pathlib import Path
 
 from pynori.api.options import Options
 from pynori.errors import BadRequest, InvalidArgument
-from pynori.runtime.extras import require_extra
 from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.system.extras import require_extra
 from pynori.security.contexts import new_context, read_authorities, trust
 from pynori.security.files import pem_blocks, read_file, unwrapped
 

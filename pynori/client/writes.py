@@ -52,8 +52,8 @@ from pynori.errors import (
     RouteNotFound,
     TimeoutExpired,
 )
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.time.clock import SystemClock
 
 _now_ms = SystemClock().monotonic_ms
 _decode = msgspec.json.Decoder(float_hook=msgspec.Raw).decode  # a returned document keeps its digits

@@ -28,7 +28,7 @@ import msgspec
 
 from pynori.config.options import OPTIONS, SERVER_ADDRESS, SWITCH, Option, Settings
 from pynori.errors import BadSetting
-from pynori.runtime.encodings import BYTE_ORDER_MARK, evident_encoding
+from pynori.runtime.files.encodings import BYTE_ORDER_MARK, evident_encoding
 from pynori.runtime.net.address import Address, is_loopback, is_wildcard
 
 _STRING = r'("(?:[^"\\\n]|\\.)*")'

@@ -18,7 +18,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 import pynori
 from pynori.errors import AlreadyExists, DocumentDoesNotExist, InvalidArgument
-from pynori.runtime.clock import SystemClock, wire_time
+from pynori.runtime.time.clock import SystemClock, wire_time
 
 _opened: dict[str, pynori.Database] = {}  # Django makes a backend for each thread or request
 _opening = threading.Lock()

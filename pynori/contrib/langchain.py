@@ -15,7 +15,7 @@ import pynori
 from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.contrib.metadata_filters import condition_of
 from pynori.errors import InvalidArgument
-from pynori.runtime.rand import SystemRand, guid
+from pynori.runtime.system.rand import SystemRand, guid
 
 Filter = Mapping[str, Any] | None
 # Filters apply before the search, so `fetch_k`, which other stores need to filter afterwards, changes nothing.

@@ -22,7 +22,7 @@ from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
 from pynori import limits
 from pynori.documents.kinds import Kind
 from pynori.errors import Corrupt, with_our_errors
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 
 CHUNK_SIZE_BYTES = 511 * 1024  # part of the format: with its row, a chunk fills 512 KB of pages

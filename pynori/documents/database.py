@@ -59,14 +59,14 @@ from pynori.documents.validation import Schemas
 from pynori.errors import DatabaseClosed, DiskFull, Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
-from pynori.runtime.clock import Clock, SystemClock
-from pynori.runtime.folders import remove_folder
-from pynori.runtime.locking import OwningThread
-from pynori.runtime.rand import Rand, SystemRand
-from pynori.runtime.replacement import finish_replacement
-from pynori.runtime.resources import processors
+from pynori.runtime.files.folders import remove_folder
+from pynori.runtime.files.replacement import finish_replacement
 from pynori.runtime.scheduling.query_memory import QueryMemory
-from pynori.runtime.weak_set import SharedWeakSet
+from pynori.runtime.system.rand import Rand, SystemRand
+from pynori.runtime.system.resources import processors
+from pynori.runtime.threadsafe.locking import OwningThread
+from pynori.runtime.threadsafe.weak_set import SharedWeakSet
+from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.schemas.child import SchemaChild
 from pynori.schemas.schema import Schema
 from pynori.security.keys import Key

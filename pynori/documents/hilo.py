@@ -30,7 +30,7 @@ from pynori.documents.number_search import SearchedDatabase, search
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, free_from
 from pynori.documents.view import can_be_stored
 from pynori.errors import ConcurrencyError, InvalidArgument
-from pynori.runtime.clock import Clock, wire_ticks
+from pynori.runtime.time.clock import Clock, wire_ticks
 from pynori.text.filters import lower
 
 RANGE_SIZE_MIN = 32

@@ -64,10 +64,10 @@ from pynori.limits import (
     PREPARE_TRIES_MAX,
     PREPARE_TURN_MS,
 )
-from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.time.clock import Clock
 
 RETRY_TURN_MS: Final = 1_000  # for which the retries of one request may hold up the other patches
 NOTHING_WRITTEN: Final = (Conflict, BadRequest, OperationFailed, ShardUnavailable, DocumentLocked)

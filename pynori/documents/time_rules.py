@@ -26,8 +26,8 @@ from pynori.documents.kinds import Flag, Kind, note_command
 from pynori.documents.stream import readers
 from pynori.documents.stream.follower import StoredFollower
 from pynori.errors import Conflict, with_our_errors
-from pynori.runtime import log
-from pynori.runtime.clock import wire_ticks
+from pynori.runtime.reporting import log
+from pynori.runtime.time.clock import wire_ticks
 
 TICKS_SIZE_BYTES = 8  # a note's name is its due date in so many bytes, and then the document's key
 DAY = re.compile(r"\d{4}-\d\d-\d\d")

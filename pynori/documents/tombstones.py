@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from pynori_core.documents import Batch, CommandResult
 
 from pynori import limits
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 ETAG_MAX = 2**63 - 1
 

@@ -23,7 +23,7 @@ from pynori.documents.neighbours import DeferredReads, Neighbours
 from pynori.documents.patch import CheckCommand, overlaid
 from pynori.errors import DocumentConflict, InvalidArgument, PynoriError, WrongShard, from_engine
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
-from pynori.runtime.clock import SystemClock, wire_time
+from pynori.runtime.time.clock import SystemClock, wire_time
 
 
 class PreparedDatabase(Protocol):

@@ -18,7 +18,7 @@ from pynori.drill.relays import Relays
 from pynori.errors import OperationFailed
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.net.sockets import require_free
-from pynori.runtime.problems import Severity
+from pynori.runtime.reporting.problems import Severity
 from pynori.runtime.scheduling.loop_thread import LoopThread
 
 FAILURES = (RequestFailed, ServerNotReachable)

@@ -16,7 +16,7 @@ from pynori.drill.faults import Faults, plan
 from pynori.drill.keys import Keys
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.peaks import Peaks
-from pynori.drill.shards import Shards
+from pynori.drill.sharding import Shards
 from pynori.drill.subscriptions import Subscriptions
 from pynori.drill.workload import Check, Round, Workload
 from pynori.errors import PynoriError

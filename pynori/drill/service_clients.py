@@ -17,10 +17,10 @@ from pynori.drill.namespace_model import Entries
 from pynori.drill.watch_history import Event, Write
 from pynori.drill.watchers import Watcher
 from pynori.drill.workload import Check
+from pynori.keyvalue.parts import KeyItem, items_of, namespace_items_of
 from pynori.rpc import methods
 from pynori.rpc.messages import ScanRequest
-from pynori.server.kv.snapshot_files import Reader
-from pynori.shards.parts import KeyItem, items_of, namespace_items_of
+from pynori.server.keyvalue.snapshot_files import Reader
 
 _CONTENDERS = 3  # of each lock: one to hold it, and two whose order matters
 _NEW_KEYS_MAX = 100  # they must fit into one page of a scan

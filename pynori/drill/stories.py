@@ -21,9 +21,9 @@ import msgspec
 from pynori.client.http import RequestFailed
 from pynori.drill.nodes import FAILURES, Nodes
 from pynori.drill.workload import TIMEOUT_S, Check, Observation, Round
-from pynori.runtime.clock import SystemClock, wire_time
 from pynori.runtime.net.http_connection import Connection
 from pynori.runtime.net.sockets import dial_blocking
+from pynori.runtime.time.clock import SystemClock, wire_time
 
 DATABASE = "drill"
 

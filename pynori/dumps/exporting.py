@@ -21,7 +21,7 @@ from pynori.dumps.reader import SECTIONS
 from pynori.dumps.result import DumpResult, kind_of
 from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoIndexDefinition
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 from pynori.security.sealed import SealedWriter
 from pynori.subscriptions.definitions import shown
 

@@ -22,7 +22,7 @@ from pynori.importer.other_kinds import refuse_binary, refuse_dump
 from pynori.importer.rows import BrokenFile
 from pynori.importer.source import peeked, unpacked
 from pynori.importer.tables.records import Dialect, Record, read_records
-from pynori.runtime.encodings import evident_encoding
+from pynori.runtime.files.encodings import evident_encoding
 
 _LITERAL = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?|true|false|null")
 

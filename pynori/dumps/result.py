@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.runtime.clock import Clock, SystemClock, wire_time
 from pynori.runtime.scheduling import threads
+from pynori.runtime.time.clock import Clock, SystemClock, wire_time
 
 KINDS = (
     "DatabaseRecord", "Documents", "RevisionDocuments", "Tombstones", "Conflicts", "Identities", "Indexes",

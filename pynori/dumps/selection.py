@@ -17,7 +17,7 @@ from pynori.errors import JavaScriptError
 from pynori.js.bridge import ScriptOutcome, document_input
 from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
-from pynori.runtime.clock import Clock, wire_ticks
+from pynori.runtime.time.clock import Clock, wire_ticks
 
 _SKIP = re.compile(r"(Error: )?skip( \(line .*)?", re.IGNORECASE)
 

@@ -26,7 +26,7 @@ from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
 from pynori.embed.definitions import FolderDefinitions, data_directory_of, read_configuration
 from pynori.embed.store import INDEXES, NODE_TAG
 from pynori.errors import DatabaseInUse, OperationFailed
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
 
 

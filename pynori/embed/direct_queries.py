@@ -19,8 +19,8 @@ from pynori.queries.prepared.cache import PreparedQueries, QueryBody, Shape, Sha
 if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.indexes.indexes import Indexes
-    from pynori.runtime.clock import Clock
     from pynori.runtime.scheduling.loop_thread import OnLoop
+    from pynori.runtime.time.clock import Clock
 
 T = TypeVar("T")
 

@@ -30,9 +30,9 @@ from pynori.indexes.worker import IndexThreads
 from pynori.parts.assembly import CONFIGURATIONS
 from pynori.parts.runner import Host, TaskRunner
 from pynori.parts.schemas import DatabaseSchemas
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.clock_watch import ClockWatch
 from pynori.runtime.scheduling.loop_thread import LoopThread
+from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.time.clock_watch import ClockWatch
 from pynori.security.keys import Key
 from pynori.subscriptions.part import Subscriptions
 

@@ -39,8 +39,8 @@ from pynori.embed.operations import HeldOperations
 from pynori.embed.startup import many_imports
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
 from pynori.errors import Corrupt, DatabaseClosed, PynoriError, from_engine, with_our_errors
-from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling import threads
+from pynori.runtime.time.clock import SystemClock
 
 if TYPE_CHECKING:
     from pynori.embed.parts import EmbeddedParts

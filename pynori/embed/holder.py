@@ -25,9 +25,9 @@ from pynori.api.unanswered import result_of, shows
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import Held
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
-from pynori.runtime.imports import loaded
 from pynori.runtime.net import local_sockets
 from pynori.runtime.scheduling import threads
+from pynori.runtime.system.imports import loaded
 from pynori.security.keys import check_value
 
 # Calls that the backend answers as they come, and those that `Guest` has.

@@ -40,13 +40,13 @@ from pynori.errors import (
     WrongKey,
     with_our_errors,
 )
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.folders import sync_directory
-from pynori.runtime.idle_pool import IdlePool
+from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.net import local_sockets
-from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import threads
-from pynori.runtime.weak_set import SharedWeakSet
+from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.threadsafe.idle_pool import IdlePool
+from pynori.runtime.threadsafe.weak_set import SharedWeakSet
+from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import check_value
 
 T = TypeVar("T")

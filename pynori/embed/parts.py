@@ -29,10 +29,10 @@ from pynori.parts.assembly import CONFIGURATIONS, Parts
 from pynori.parts.revisions import changed_revisions
 from pynori.parts.runner import Host
 from pynori.parts.schemas import changed_schemas
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.clock_watch import ClockWatch
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.loop_thread import LoopThread
+from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.time.clock_watch import ClockWatch
 from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:

@@ -19,7 +19,7 @@ from pynori.embed.definitions import data_directory_of, save_configuration, save
 from pynori.embed.store import INDEXES, make_store
 from pynori.errors import AlreadyExists, InvalidArgument, NotSupportedInSharding, with_our_errors
 from pynori.parts.assembly import CONFIGURATIONS
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.net.local_sockets import FileLock
 
 # Fields of a record that a folder keeps in its own way, or does not miss.

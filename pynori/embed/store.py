@@ -15,8 +15,8 @@ from pynori_core.storage import is_vacant
 from pynori.documents.kinds import BUCKETS_NOTE, Kind
 from pynori.errors import DatabaseDoesNotExist, DatabaseInUse, InvalidArgument, WrongKey, from_engine
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
-from pynori.runtime.rand import SystemRand
-from pynori.runtime.replacement import finish_replacement
+from pynori.runtime.files.replacement import finish_replacement
+from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key
 
 NODE_TAG = "A"  # in change vectors, as a server that runs alone writes it

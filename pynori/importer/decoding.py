@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 
 from pynori import limits
 from pynori.importer.rows import BrokenFile, excerpt
-from pynori.runtime.encodings import BYTE_ORDER_MARK
+from pynori.runtime.files.encodings import BYTE_ORDER_MARK
 
 WESTERN = "windows-1252"
 _BAD_BYTE = "\udcff"

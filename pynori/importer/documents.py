@@ -17,7 +17,7 @@ from pynori import limits
 from pynori.documents.numbers import id_prefix
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import Row, excerpt
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 
 Members = dict[str, msgspec.Raw]
 

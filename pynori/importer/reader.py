@@ -22,7 +22,7 @@ from pynori.importer.tables.heading import Heading, find_heading
 from pynori.importer.tables.layout import Layout
 from pynori.importer.tables.records import Dialect, Record, read_records
 from pynori.importer.tables.table import Table
-from pynori.runtime.encodings import evident_encoding
+from pynori.runtime.files.encodings import evident_encoding
 
 _LINES_SUFFIXES = (".jsonl", ".ndjson", ".geojsonl")
 _JSON_SUFFIXES = (".json", ".geojson", *_LINES_SUFFIXES)

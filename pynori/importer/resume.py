@@ -20,7 +20,7 @@ from pynori.importer.ledger import Ledger
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import BrokenFile
 from pynori.importer.target import DatabaseFacts, Target
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
 
 STATE_VERSION = 3
 

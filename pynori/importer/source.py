@@ -19,7 +19,7 @@ from typing import IO, Any
 from pynori import limits
 from pynori.errors import PynoriError
 from pynori.importer.rows import BrokenFile
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 from pynori.security.sealed_temporary import temporary_file
 
 # name -> the first bytes, and what unpacks a stream

@@ -29,7 +29,7 @@ from pynori.indexes.progress import ERRORS_KEY, IndexingError, IndexProgress, de
 from pynori.indexes.refeeding import Refeeding
 from pynori.indexes.references import References
 from pynori.indexes.settings import WorkSettings
-from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:

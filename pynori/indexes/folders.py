@@ -21,8 +21,8 @@ import msgspec
 from pynori_core.base import CorruptError
 from pynori_core.index import IndexStore
 
-from pynori.runtime import log
-from pynori.runtime.folders import finish_removal, leftovers, remove_folder
+from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder
+from pynori.runtime.reporting import log
 from pynori.security.keys import Key
 
 FORMAT = 5  # of what indexes hold: FORMAT.md says what has changed

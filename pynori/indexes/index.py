@@ -35,14 +35,14 @@ from pynori.indexes.progress import IndexingError, IndexProgress, read_errors, w
 from pynori.indexes.references import References
 from pynori.indexes.settings import WorkSettings
 from pynori.indexes.tables import Definition
-from pynori.runtime import log
-from pynori.runtime.clock import wire_time
-from pynori.runtime.weak_set import SharedWeakSet
+from pynori.runtime.reporting import log
+from pynori.runtime.threadsafe.weak_set import SharedWeakSet
+from pynori.runtime.time.clock import wire_time
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
-    from pynori.runtime.clock import Clock
+    from pynori.runtime.time.clock import Clock
     from pynori.vectors.embedder import Embedder
 
 DISK_SIZE_VALID_MS = 1_000  # a checkpoint changes the size of the files without a batch

@@ -41,9 +41,9 @@ from pynori.indexes.output_rules import check_no_circle, check_output
 from pynori.indexes.record import Definitions, IndexRecord
 from pynori.indexes.tables import Definition, definitions_of
 from pynori.indexes.worker import IndexThreads, IndexWorker
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.vectors.embedder import NO_EMBEDDER
 
 if TYPE_CHECKING:

@@ -25,8 +25,8 @@ from pynori.indexes.output import OutputPermit
 from pynori.indexes.progress import IndexingError, IndexProgress, write_errors
 from pynori.indexes.references import References
 from pynori.indexes.tables import Definition, UnreadableDefinition
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.reporting import log
+from pynori.runtime.time.clock import Clock, wire_time
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexStore

@@ -10,7 +10,7 @@ from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.definition import ARCHIVED, IndexDefinition
 from pynori.indexes.settings import WorkSettings, check_names, work_settings
 from pynori.indexes.tables import Definition, definitions_of
-from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.time.clock import Clock, wire_time
 
 
 class Definitions(Protocol):

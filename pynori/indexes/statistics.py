@@ -10,7 +10,7 @@ from pynori.errors import PynoriError
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.index import Index, WrittenSummary
 from pynori.indexes.settings import passed_over
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:

@@ -32,12 +32,12 @@ from pynori.indexes.batch import BatchOutcome, run_batch, settled
 from pynori.indexes.index import Index
 from pynori.indexes.progress import IndexingError, IndexProgress
 from pynori.indexes.settings import WorkSettings
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.resources import processors
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.background import background_of
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.scheduling.threads import stand_back
+from pynori.runtime.system.resources import processors
+from pynori.runtime.time.clock import Clock, wire_time
 
 RANKS = {"High": 0, "Normal": 1, "Low": 2}
 _PAGE_SIZE_BYTES = 8_192

@@ -40,10 +40,10 @@ from pynori.limits import (
     SCRIPT_TIME_MS_MAX,
     SCRIPT_WRITES_MAX,
 )
-from pynori.runtime.cache import LruCache
-from pynori.runtime.locking import Locked
-from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.threadsafe.cache import LruCache
+from pynori.runtime.threadsafe.locking import Locked
 
 if TYPE_CHECKING:
     from pynori.js.null_safe import NullSafe

@@ -32,9 +32,9 @@ from pynori.limits import (
     SCRIPT_THREADS_MAX,
     SCRIPT_WORKERS_MAX,
 )
-from pynori.runtime.cache import LruCache
-from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.threadsafe.cache import LruCache
+from pynori.runtime.time.clock import SystemClock
 
 RUNNING_KINDS = ("map", "reduce")  # their sources run when they are compiled; those of other kinds do not
 SLOW_PAUSE_MS = 5_000  # One unusual document must not slow down all later calls of its program.

@@ -58,10 +58,10 @@ from pynori.limits import (
     SCRIPT_WORKER_WAIT_MS,
     SCRIPT_WORKERS_MAX,
 )
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.cpu_time import cpu_time_ms, is_runnable
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.scheduling.script_shares import Shares
+from pynori.runtime.system.cpu_time import cpu_time_ms, is_runnable
+from pynori.runtime.time.clock import SystemClock
 
 FLUSH_MS = 5  # answers wait no longer for company
 PIPE_SIZE_BYTES = 64 * 1024

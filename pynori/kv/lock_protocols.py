@@ -24,7 +24,7 @@ from pynori.rpc.channel import ClientStream
 from pynori.rpc.messages import LockRequest, LockResponse
 from pynori.rpc.names import fencing_token
 from pynori.rpc.status import RpcError
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
 
 _LEAVE_S = 1.0  # for which a waiter that has failed or was cancelled tries to give up its place
 _PAUSE_S = 0.1  # before a waiter whose call has broken asks again

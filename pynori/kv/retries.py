@@ -10,7 +10,7 @@ import asyncio
 from pynori import errors, limits
 from pynori.rpc.channel import LOST, NOT_SENT, WRONG_PEER
 from pynori.rpc.status import OTHER_CLUSTER, RpcError, Status
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
 
 _BY_CODE: dict[str, type[errors.PynoriError]] = {
     **{

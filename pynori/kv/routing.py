@@ -28,7 +28,7 @@ from pynori.rpc.schema import Method, Request, Response
 from pynori.rpc.status import OTHER_CLUSTER, RpcError, Status
 from pynori.runtime.net.address import Address, with_scheme
 from pynori.runtime.net.sockets import ClientTls
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
 
 DOUBTFUL_ROLES = ("suspect", "failed")
 _RELEASE_WAIT_S = 1.0

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
 
 Record = dict[str, Any]  # of a database; that of an embedded one has only what was configured
 

@@ -18,10 +18,10 @@ from pynori.errors import DatabaseClosed, InvalidArgument, PynoriError
 from pynori.parts.fields import NAMED_OBJECTS, NUMBER, OBJECT, SWITCH, TEXT, typed
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Task, TaskRunner
-from pynori.runtime.clock import Clock, wire_ticks
-from pynori.runtime.durations import timespan_ms
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock, wire_ticks
+from pynori.runtime.time.durations import timespan_ms
 
 COUNT, AGE = "MinimumRevisionsToKeep", "MinimumRevisionAgeToKeep"
 REMOVALS = "MaximumRevisionsToDeleteUponDocumentUpdate"

@@ -16,11 +16,11 @@ from pynori import limits
 from pynori.documents.database import StoredDocument
 from pynori.errors import PynoriError
 from pynori.parts.part import Part
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.clock_watch import ClockWatch
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock
+from pynori.runtime.time.clock_watch import ClockWatch
 
 NO_MAJORITY = (
     "paused: this node cannot reach a majority of its cluster, so another node may have taken the task over; "

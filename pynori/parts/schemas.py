@@ -15,7 +15,7 @@ from pynori.documents.database import Database
 from pynori.errors import InvalidArgument, PynoriError, with_our_errors
 from pynori.parts.fields import NAMED_OBJECTS, OBJECT, SWITCH, TEXT, typed
 from pynori.parts.part import Part, Record
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.schemas.child import check_schema
 from pynori.schemas.schema import Schema, compile_schema

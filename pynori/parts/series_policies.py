@@ -15,8 +15,8 @@ from pynori.errors import InvalidArgument
 from pynori.limits import SERIES_POLICY_INTERVAL_MS, SERIES_POLICY_INTERVAL_MS_MIN
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Task, TaskRunner
-from pynori.runtime.clock import Clock
-from pynori.runtime.durations import timespan_ms
+from pynori.runtime.time.clock import Clock
+from pynori.runtime.time.durations import timespan_ms
 
 
 def configuration_of(given: Mapping[str, Any] | None) -> Configuration:

@@ -37,7 +37,7 @@ from pynori.runtime.scheduling import jobs
 if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.queries.results.execution import Execution, Facts
-    from pynori.runtime.clock import Clock
+    from pynori.runtime.time.clock import Clock
 
 SHRINKING_AFTER_RACE = 8  # other patches wait during each lost attempt, so there must be few
 # The .NET client makes an object of this class of each entry of `Details`.

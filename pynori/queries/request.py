@@ -16,7 +16,7 @@ import msgspec
 from pynori.errors import InvalidArgument, InvalidQuery
 from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
 from pynori.queries.json_text import encode, fields_of, strict
-from pynori.runtime.durations import timespan_ms
+from pynori.runtime.time.durations import timespan_ms
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
 _PASSES_ON = re.compile(r"\b(?:declare|select|update)\b", re.IGNORECASE)

@@ -39,9 +39,9 @@ from pynori.queries.timings import Timings, span, timings_of
 from pynori.queries.values import Values
 from pynori.rql.ast import Path, Query, included
 from pynori.rql.parser import parse
-from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.time.clock import Clock
 
 if TYPE_CHECKING:
     from datetime import datetime

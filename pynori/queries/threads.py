@@ -27,10 +27,10 @@ from pynori.limits import (
     QUERY_THREADS_MAX,
     QUERY_TIME_MS_DEFAULT,
 )
-from pynori.runtime.clock import Clock
-from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.scheduling.query_threads import Pace, QueryShares, cpu_ms
+from pynori.runtime.system.resources import processors
+from pynori.runtime.time.clock import Clock
 
 Result = TypeVar("Result")
 

@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
 from pynori.rql.ast import Query, included
-from pynori.runtime.clock import Clock
+from pynori.runtime.time.clock import Clock
 
 SPAN_DEPTH_MAX = 16
 

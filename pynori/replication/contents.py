@@ -16,7 +16,7 @@ from pynori.documents.kinds import noted_count
 from pynori.documents.uploads import Uploads
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.replication import messages
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 Ask = Callable[[int, bytes], Awaitable[bytes]]  # sends a message of a kind, and gives the receiver's answer
 

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from pynori.runtime.clock import Clock, wire_ticks
-from pynori.runtime.clock_watch import ClockWatch
+from pynori.runtime.time.clock import Clock, wire_ticks
+from pynori.runtime.time.clock_watch import ClockWatch
 
 TICKS_PER_MS = 10_000
 

@@ -12,7 +12,7 @@ from typing import Generic, TypeVar
 
 import msgspec
 
-from pynori.runtime.buckets import BUCKET_COUNT, Buckets
+from pynori.runtime.sharding.buckets import BUCKET_COUNT, Buckets
 
 Link = TypeVar("Link")
 

@@ -23,9 +23,9 @@ from pynori.replication.lineage import start_position
 from pynori.replication.messages import Accepted
 from pynori.replication.outgoing import INTERNAL
 from pynori.replication.session import Receiver
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
+from pynori.runtime.reporting import log
+from pynori.runtime.time.clock import Clock
 
 
 class IncomingLink:

@@ -31,13 +31,13 @@ from pynori.replication.lineage import Lineage
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
 from pynori.replication.throttle import Throttle
-from pynori.runtime import log
-from pynori.runtime.buckets import bitmap
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.address import Address, is_secure, without_users
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect, packed
 from pynori.runtime.net.sockets import ClientTls, only_nodes
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling import gil
+from pynori.runtime.sharding.buckets import bitmap
+from pynori.runtime.time.clock import Clock
 
 Message = TypeVar("Message")
 OPERATION = "replication"

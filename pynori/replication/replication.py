@@ -17,10 +17,10 @@ from pynori.replication.lineage import Lineage, last_purged
 from pynori.replication.outgoing import INTERNAL, VERSION, Destination, OutgoingLink
 from pynori.replication.resolver import Resolver
 from pynori.replication.throttle import Throttle
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock
 
 
 class Replication:

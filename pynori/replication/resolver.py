@@ -20,7 +20,7 @@ from pynori.js.bridge import Input, ScriptOutcome, load_nothing
 from pynori.js.engine import Program
 from pynori.js.scripts import Scripts
 from pynori.replication.conflicts import ConflictRules, ordered, script_input, script_of, winner
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 _TOMBSTONE = b"true"  # what a script gives that wants the document deleted
 

@@ -22,7 +22,7 @@ from pynori import limits
 from pynori.errors import InternalError, Overloaded, PynoriError
 from pynori.rpc.schema import Message, Method
 from pynori.rpc.status import CLUSTER_FIELD, OTHER_CLUSTER, ResetCode, RpcError, Status, as_rpc_error, trailers_of
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 ENCODINGS = (b"identity", b"gzip", b"deflate")
 NOT_GRPC = ((b":status", b"415"), (b"grpc-status", b"13"), (b"grpc-message", b"this address serves only gRPC"))

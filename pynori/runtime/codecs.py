@@ -9,7 +9,7 @@ import ctypes
 from pynori_core import base
 from pynori_core.base import codec_install
 
-from pynori.runtime.stacks import enlarge_stacks
+from pynori.runtime.system.stacks import enlarge_stacks
 
 # Order of codec_install's arguments.
 EXPORTS = ("LZ4_compress_default", "LZ4_decompress_safe", "LZ4_compressBound")

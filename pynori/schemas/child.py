@@ -21,7 +21,7 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import DatabaseClosed, InvalidArgument, LimitExceeded, Unavailable
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 from pynori.schemas.schema import Violation, compile_schema
 
 _IDLE_SECONDS = 60  # after which a child ends; the parent stops using it at half of that

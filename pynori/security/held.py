@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from pynori.errors import CannotStart, OperationFailed, PynoriError
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
 from pynori.security.certificates import read_certificates
 from pynori.security.credentials import Credential, read_credential
 from pynori.security.keys import Key

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pynori.errors import InvalidArgument
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 from pynori.security.certificates import Certificate
 from pynori.security.credentials import Credential, Key
 

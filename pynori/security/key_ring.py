@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from pynori.errors import Corrupt, StorageFailed, WrongKey
-from pynori.runtime.commands import format_command
+from pynori.runtime.reporting.commands import format_command
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 

@@ -11,7 +11,7 @@ import hmac
 from pathlib import Path
 
 from pynori.errors import InvalidArgument
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
 from pynori.security.sodium import install_cipher
 
 KEY_SIZE_BYTES = 32

@@ -15,9 +15,9 @@ from pynori_core.net import TlsContext
 
 from pynori.config import Settings
 from pynori.errors import CannotStart, InvalidArgument
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.net.tls import NODE_PROTOCOL
+from pynori.runtime.time.clock import Clock
 from pynori.security.certificates import Certificate, fingerprint
 from pynori.security.contexts import new_context, read_authorities, trust
 from pynori.security.credentials import Credential, load_credential

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
 from pynori.security.keys import Key
 from pynori.security.sealed import SealedWriter, read_sealed
 

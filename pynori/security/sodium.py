@@ -10,8 +10,8 @@ from types import ModuleType
 from pynori_core.storage import cipher_install
 
 from pynori.errors import BadRequest
-from pynori.runtime.extras import require_extra
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.extras import require_extra
+from pynori.runtime.system.rand import SystemRand
 
 NONCE_SIZE_BYTES = 24
 SEAL_SIZE_BYTES = NONCE_SIZE_BYTES + 16  # what `seal` adds: the nonce and the tag

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from pynori.errors import AlreadyExists
 from pynori.runtime.net.address import SERVER
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
 from pynori.security.certificates import Certificate
 from pynori.security.credentials import load_credential
 from pynori.security.files import write_private

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from hashlib import sha256
 
-from pynori.runtime.rand import Rand
+from pynori.runtime.system.rand import Rand
 
 _ID_SIZE_BYTES = 8
 _SECRET_SIZE_BYTES = 32

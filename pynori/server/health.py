@@ -11,8 +11,8 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.model.sharding import plain_name
-from pynori.runtime.clock import wire_time
-from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
+from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
+from pynori.runtime.time.clock import wire_time
 from pynori.server.server import Server
 from pynori.server.services.disk_watch import DiskSpace
 

@@ -24,14 +24,14 @@ from pynori.errors import BadRequest, CannotStart, from_engine
 from pynori.etl.folders import Folders
 from pynori.js.scripts import Scripts
 from pynori.queries.threads import QueryThreads
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, SystemClock
-from pynori.runtime.extras import require_extra
-from pynori.runtime.metrics import Metrics
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.problems import Problem
-from pynori.runtime.rand import Rand, SystemRand
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.metrics import Metrics
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.system.extras import require_extra
+from pynori.runtime.system.rand import Rand, SystemRand
+from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.operations import Operations
 from pynori.server.base.service import Service
@@ -39,7 +39,7 @@ from pynori.server.databases import copy_reports, keys
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.last_writes import send_last_writes
 from pynori.server.databases.loading import UnloadRules
-from pynori.server.kv.supervision import ShardSupervision
+from pynori.server.keyvalue.supervision import ShardSupervision
 from pynori.server.monitor import relay
 from pynori.server.monitor.service import Monitor
 from pynori.server.parts.tenants.settings import default_limits
@@ -69,7 +69,7 @@ from pynori.vectors.service import EmbeddingService
 
 if TYPE_CHECKING:
     from pynori.security.node import NodeTls
-    from pynori.server.kv.service import KvService
+    from pynori.server.keyvalue.service import KvService
     from pynori.server.security.certificate_health import CertificateHealth
     from pynori.server.security.renewal import Renewal
 
@@ -245,7 +245,7 @@ class Server:
         self.certificate_health = CertificateHealth(tls, self.renewal, self.settings, self.clock)
 
     def _add_key_value_service(self, ring: KeyRing | None) -> None:
-        from pynori.server.kv.service import KvService
+        from pynori.server.keyvalue.service import KvService
 
         folder = None if self.data_directory is None else self.data_directory.path / SHARDS
         self.kv = KvService(

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 from pynori.errors import InvalidArgument, SqlFailed
-from pynori.runtime.extras import require_extra
+from pynori.runtime.system.extras import require_extra
 from pynori.sql.addresses import TITLES, Kind, SqlAddress
 
 if TYPE_CHECKING:

@@ -22,8 +22,8 @@ from pynori.documents.kinds import Kind
 from pynori.documents.stream.readers import Departure
 from pynori.documents.wire import counts_of
 from pynori.errors import LimitExceeded, with_our_errors
-from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.time.clock import Clock
 from pynori.subscriptions.criteria import criteria_of
 from pynori.subscriptions.definitions import ARCHIVED, Entry, Position
 from pynori.subscriptions.messages import (

@@ -31,9 +31,9 @@ from pynori.errors import (
     SubscriptionInUse,
     Unavailable,
 )
-from pynori.runtime import log
-from pynori.runtime.clock import wire_time
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.fair_pool import work_for
+from pynori.runtime.time.clock import wire_time
 from pynori.subscriptions.batches import Batch
 from pynori.subscriptions.definitions import Entry
 from pynori.subscriptions.feed import Strategy, Worker

@@ -21,9 +21,9 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.errors import OperationCanceled, PynoriError, SubscriptionInUse
 from pynori.parts.runner import Host
-from pynori.runtime import log
-from pynori.runtime.clock import wire_time
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.time.clock import wire_time
 from pynori.subscriptions.batches import STREAM_END, Batch, Range, is_plain, read_batch
 from pynori.subscriptions.definitions import Entry, Position, Store
 

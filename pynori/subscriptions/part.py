@@ -35,8 +35,8 @@ from pynori.errors import (
 )
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Task, TaskRunner
-from pynori.runtime.clock import wire_ticks
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.time.clock import wire_ticks
 from pynori.subscriptions.batches import STREAM_END, Backlog, Batch, Range, backlog_of, read_batch
 from pynori.subscriptions.criteria import criteria_of
 from pynori.subscriptions.definitions import (

@@ -17,10 +17,10 @@ from pynori.client.http import HttpClient, with_query
 from pynori.client.tls import client_tls
 from pynori.config import Settings, load
 from pynori.http import listen
-from pynori.runtime.extras import require_extra
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.scheduling.loop_thread import LoopThread
+from pynori.runtime.system.extras import require_extra
 from pynori.server.server import Server
 
 # The tests share this process with the server, and may keep it from running for seconds.

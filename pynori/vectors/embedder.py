@@ -21,9 +21,9 @@ from pynori.limits import (
     EMBEDDING_TEXT_TRIES_MAX,
     EMBEDDING_UNWRITTEN_KEPT,
 )
-from pynori.runtime.cache import LruCache
-from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.threadsafe.cache import LruCache
+from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.vectors.values import SINGLE, Vector, read_vector
 
 Embed = Callable[[list[str]], Iterable[Iterable[float]]]

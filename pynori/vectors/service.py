@@ -11,8 +11,8 @@ import msgspec
 
 from pynori.errors import OperationFailed
 from pynori.limits import EMBEDDING_ANSWER_SIZE_BYTES_MAX, EMBEDDING_TIMEOUT_MS
-from pynori.runtime.clock import SystemClock
 from pynori.runtime.net.sockets import post_to_service
+from pynori.runtime.time.clock import SystemClock
 from pynori.vectors.embedder import CallFailed, CallTimedOut, RetryLater
 
 _ABOUT_THE_TEXT: Final = (400, 413, 422)  # statuses

@@ -14,8 +14,8 @@ from typing import Final, NamedTuple, Protocol
 
 from pynori import limits
 from pynori.errors import Unavailable
-from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling import jobs, threads
+from pynori.runtime.time.clock import Clock
 from pynori.text.filters import lower
 from pynori.verify.report import Difference, Finding, Kind, Options, Report, unverified
 

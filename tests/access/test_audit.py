@@ -12,7 +12,7 @@ from click.testing import CliRunner
 from pynori import limits
 from pynori.cli.main import cli
 from pynori.errors import CannotStart
-from pynori.runtime.clock import ManualClock
+from pynori.runtime.time.clock import ManualClock
 from pynori.server.security.audit import AuditLog
 from tests.access.conftest import CERTIFICATES, Client, Node, audit_lines
 from tests.http.conftest import opened_api

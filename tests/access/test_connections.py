@@ -15,8 +15,8 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 
 from pynori import limits
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, VERSION
-from pynori.runtime.clock import ManualClock
 from pynori.runtime.net.channel import UPGRADE
+from pynori.runtime.time.clock import ManualClock
 from tests.access.conftest import CERTIFICATES, WAIT_S, Client, Node, definition, received_by, started
 from tests.waiting import wait_until
 

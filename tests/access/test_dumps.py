@@ -1,6 +1,6 @@
 """The parts of a dump need the permissions of their own routes."""
 
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 from tests.dumps.every_kind import INDEXES
 from tests.dumps.remote import document, dump_of
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.server.monitor.reports import Question
 from tests.access.conftest import Node
 from tests.cluster.cluster_of_nodes import Cluster, run

@@ -12,7 +12,7 @@ import pytest
 
 from pynori.http.core.access import Permission
 from pynori.http.routes import ROUTES
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting.problems import Problem, Severity
 from tests.access.conftest import Client, Node, received_by, started
 from tests.waiting import wait_until
 

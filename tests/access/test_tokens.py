@@ -23,10 +23,10 @@ from pynori.cli.checklist import ask_prometheus
 from pynori.cli.main import cli
 from pynori.cluster.state import ClusterState
 from pynori.config import load
-from pynori.runtime import log
-from pynori.runtime.clock import ManualClock
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.channel import UPGRADE
+from pynori.runtime.reporting import log
+from pynori.runtime.time.clock import ManualClock
 from pynori.security.tokens import hash_token, token_id
 from tests.access.conftest import TOKENS, WAIT_S, Client, Node, audit_lines, received_by, started
 from tests.access.test_connections import is_cut, wait_for_end

@@ -9,7 +9,7 @@ import pynori
 from pynori import errors, limits
 from pynori.api import unique
 from pynori.client import reservations
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 from pynori.testing.server import LocalServer
 
 TIMEOUT_S = 60

@@ -12,7 +12,7 @@ import pynori
 from pynori.backup import chains as backup_chains
 from pynori.backup.chains import files_to_restore, restore_points
 from pynori.backup.destinations import Folder
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 from pynori.server.services.backups import source
 from tests.backup.served import restore
 from tests.backup.test_commands import run as command

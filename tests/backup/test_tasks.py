@@ -22,8 +22,8 @@ from pynori.backup import names
 from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.http.connection import protocol
 from pynori.http.core.access import Caller, Permission
-from pynori.runtime import clock_watch
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time import clock_watch
+from pynori.runtime.time.clock import SystemClock
 from pynori.security.keys import Key
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.http.conftest import Api

@@ -8,7 +8,7 @@ import pytest
 
 from pynori import limits
 from pynori.cli.rows import BrokenFile, Row, array_elements, detect_form, read_rows
-from pynori.runtime.rand import SeededRand
+from pynori.runtime.system.rand import SeededRand
 
 
 def rows(text: str | bytes, form: str, keep_text: bool = False) -> list[Row]:

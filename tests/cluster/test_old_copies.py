@@ -17,7 +17,7 @@ from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
 from pynori.cluster.state.high_water import HighWater
 from pynori.documents.database import Database
 from pynori.errors import PynoriError
-from pynori.runtime.problems import Severity
+from pynori.runtime.reporting.problems import Severity
 from pynori.server import health
 from pynori.server.databases.positions import reader_ahead_of
 from pynori.server.parts.replication import verify_members

@@ -29,8 +29,8 @@ from pynori.errors import (
     StorageFailed,
     Unavailable,
 )
-from pynori.runtime.clock import ManualClock
-from pynori.runtime.rand import SeededRand
+from pynori.runtime.system.rand import SeededRand
+from pynori.runtime.time.clock import ManualClock
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 Steps = Callable[[ClusterState], Awaitable[None]]
@@ -514,8 +514,8 @@ KILLED = """
 import asyncio, sys
 from pathlib import Path
 from pynori.cluster.state import ClusterState
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.system.rand import SystemRand
 
 async def main():
     state = await ClusterState.open(Path(sys.argv[1]), SystemClock(), SystemRand())

@@ -12,7 +12,7 @@ from pynori_core.documents import Batch, DocumentStore
 from pynori_core.writer import DocumentWriter
 
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
-from pynori.runtime.journal_folders import move_journals
+from pynori.runtime.files.journal_folders import move_journals
 
 GOLDEN = Path(__file__).resolve().parent / "journals" / "1.tar.xz"
 

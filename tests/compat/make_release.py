@@ -25,7 +25,7 @@ from pynori.cluster.membership import gossip
 from pynori.cluster.membership.swim_types import Liveness, News, SwimKind, SwimMessage
 from pynori.cluster.state.folder_marks import write_mark
 from pynori.documents import receipts
-from pynori.runtime.clock_watch import Reading
+from pynori.runtime.time.clock_watch import Reading
 from pynori.security.key_ring import KEYS, KeyRing
 from pynori.security.sodium import install_cipher
 from pynori.server.services.backups import source

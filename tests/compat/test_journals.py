@@ -10,7 +10,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import DocumentReader, DocumentStore
 from pynori_core.tools import check
 
-from pynori.runtime.journal_folders import journal_folder, move_journals
+from pynori.runtime.files.journal_folders import journal_folder, move_journals
 from tests.compat.make_journals import GOLDEN
 
 

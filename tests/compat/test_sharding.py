@@ -6,11 +6,11 @@ import msgspec
 import pytest
 from pynori_core.documents import batch_keys
 
-from pynori.orchestrator.commit import Decision
-from pynori.orchestrator.decisions import Transaction
-from pynori.orchestrator.held_parts import Primary, StoredPart
-from pynori.orchestrator.parts import Part
-from pynori.orchestrator.shards import Instance
+from pynori.sharding.commit import Decision
+from pynori.sharding.decisions import Transaction
+from pynori.sharding.held_parts import Primary, StoredPart
+from pynori.sharding.parts import Part
+from pynori.sharding.shards import Instance
 
 FOLDER = Path(__file__).parent / "sharding"
 TIMESTAMP = 639_342_000_000_000_000

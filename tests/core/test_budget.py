@@ -165,7 +165,7 @@ def test_memory_goes_while_others_write_read_and_close(tmp_path: Path, seed: int
 BUSY_THREADS = """
 import threading
 from pynori_core.storage import limit_free_heaps, release_quiet_memory
-from pynori.runtime.resources import private_bytes
+from pynori.runtime.system.resources import private_bytes
 
 def work():
     blocks = [b"x" * (1 << 20) for _ in range(30)]

@@ -23,7 +23,7 @@ from pynori_core.base import CorruptError, WrongKey, xxh3_64_of
 from pynori_core.storage import Env, decrypted_memory, page_budget, set_page_budget
 from pynori_core.tools import Wreck, check
 
-from pynori.runtime import resources
+from pynori.runtime.system import resources
 from pynori.security.keys import Key
 from pynori.security.sodium import unseal
 from pynori.server.process.open_files import needed_by

@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta, timezone
 
 from pynori_core.documents import format_ticks, now_ticks
 
-from pynori.runtime.clock import wire_ticks, wire_time
+from pynori.runtime.time.clock import wire_ticks, wire_time
 
 BEGINNING = datetime(1, 1, 1)
 

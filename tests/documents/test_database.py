@@ -13,7 +13,7 @@ from pynori_core.encoding import Document
 
 from pynori import errors
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.runtime.rand import SeededRand
+from pynori.runtime.system.rand import SeededRand
 
 OPTIONS = DatabaseOptions()
 Body = Callable[[Database], Awaitable[None]]

@@ -12,7 +12,7 @@ import pytest
 from pynori import errors
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.hilo import range_size
-from pynori.runtime.clock import ManualClock, wire_time
+from pynori.runtime.time.clock import ManualClock, wire_time
 
 START = datetime(2026, 5, 1, 12, tzinfo=UTC)
 

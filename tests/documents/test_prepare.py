@@ -22,7 +22,7 @@ from pynori.documents.requests import Patcher
 from pynori.documents.view import PreparedDatabase
 from pynori.errors import ConcurrencyError, DocumentConflict, JavaScriptError
 from pynori.js.scripts import Scripts
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 from tests.documents.test_replication import conflict, with_two
 
 DOCUMENTS = 40

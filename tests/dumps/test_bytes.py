@@ -13,7 +13,7 @@ from pynori.dumps.elements import Malformed
 from pynori.dumps.reader import check_dump
 from pynori.dumps.segments import entries_of, read_segment, segments_of
 from pynori.errors import InvalidArgument
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 from tests.dumps.every_kind import random_entries
 from tests.dumps.remote import document, dump_of
 

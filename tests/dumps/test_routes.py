@@ -15,7 +15,7 @@ from pynori.backup.files import MAGIC
 from pynori.documents.uploads import Upload
 from pynori.dumps.reader import check_dump
 from pynori.errors import InvalidArgument
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 from tests.dumps.every_kind import conflict, counters, everything, moment, put
 from tests.dumps.remote import document, dump_of
 from tests.waiting import wait_until

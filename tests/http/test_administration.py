@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 
 def test_discovery(run, open_api) -> None:

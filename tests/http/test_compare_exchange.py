@@ -11,7 +11,7 @@ import pytest
 
 from pynori import limits
 from pynori.http.handlers import compare_exchange
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 
 VALUES = "/databases/db/cmpxchg"
 BATCH = "/databases/db/bulk_docs"

@@ -13,7 +13,7 @@ from pynori.http.core import compression
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Route
 from pynori.http.core.response import Deferred, Response
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 from tests.net.modes import MODES
 
 DECOMPRESS = {"zstd": zstd.decompress, "gzip": gzip.decompress, None: bytes}

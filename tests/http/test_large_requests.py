@@ -71,7 +71,7 @@ def test_a_large_document_leaves_no_memory_behind() -> None:
     """The builder that has parsed it is not kept for the next one. In a new process, whose heap no test has shaped."""
     program = """if True:
         from pynori.documents.database import Batch
-        from pynori.runtime.resources import private_bytes
+        from pynori.runtime.system.resources import private_bytes
         body = b'{"a":[%b0]}' % (b"0," * 8_000_000)
         before = private_bytes()
         Batch().put("a", body)

@@ -10,7 +10,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request, Route, raw
 from pynori.http.core.response import Response
 from pynori.http.core.router import Router
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 
 FIELDS = [
     b"Accept: */*", b"Connection: Keep-Alive", b"Connection: close", b'If-None-Match: "A:1"', b"X-Empty:", b"X-A:b",

@@ -16,7 +16,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Body, Request, Route
 from pynori.http.core.response import Deferred, Response, StreamResponse, json_response
 from pynori.limits import ZSTD_FRAMES_MAX
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 from tests.waiting import until
 
 KIB = 1024

@@ -26,7 +26,7 @@ from pynori.client.bulk_insert import bulk_insert
 from pynori.client.http import HttpClient
 from pynori.drill.launcher import LaunchedServer
 from pynori.importer.resume import digest
-from pynori.runtime.clock import ManualClock
+from pynori.runtime.time.clock import ManualClock
 
 ROOT = Path(__file__).resolve().parents[2]
 PROGRAM = [sys.executable, "-m", "pynori"]

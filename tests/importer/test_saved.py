@@ -18,8 +18,8 @@ import pytest
 
 from pynori import limits
 from pynori.importer.rows import BrokenFile
-from pynori.runtime.rand import SeededRand
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
+from pynori.runtime.system.rand import SeededRand
 from tests.importer.reading import read
 from tests.published import published, why_skipped
 

@@ -35,7 +35,7 @@ from pynori.indexes.progress import IndexProgress, read_errors
 from pynori.indexes.references import References
 from pynori.indexes.settings import WorkSettings
 from pynori.js.scripts import Scripts
-from pynori.runtime.clock import ManualClock
+from pynori.runtime.time.clock import ManualClock
 from tests.core.crash_history import NEVER, State, World
 
 KIND_KEY = "kind of definition"

@@ -16,7 +16,7 @@ from pynori.js.bridge import call_all, document_input, load_nothing
 from pynori.js.engine import Program, ScriptLimits
 from pynori.js.scripts import Scripts
 from pynori.js.short import is_short
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 
 DOCUMENT = json.dumps({"tags": ["a"], "lines": [{"n": n} for n in range(200)], "text": "x" * 20_000}).encode()
 

@@ -21,8 +21,8 @@ from pynori.js import worker as worker_module
 from pynori.js.engine import Program, ProgramCall, ScriptEngine, ScriptLimits, ScriptTooSlow
 from pynori.js.scripts import Scripts
 from pynori.js.worker import ScriptWorkers
-from pynori.runtime.cpu_time import is_runnable
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.system.cpu_time import is_runnable
 
 
 @pytest.fixture

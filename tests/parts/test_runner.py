@@ -12,8 +12,8 @@ from pynori.documents.stream.readers import heads
 from pynori.documents.tombstones import ETAG_MAX
 from pynori.errors import NoLeader
 from pynori.parts.runner import NO_MAJORITY, Host, Task, TaskRunner
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.clock_watch import ClockWatch
+from pynori.runtime.time.clock import SystemClock
+from pynori.runtime.time.clock_watch import ClockWatch
 from tests.waiting import until
 
 

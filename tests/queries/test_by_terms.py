@@ -26,7 +26,7 @@ from pynori.queries.results.projection import WholeDocuments
 from pynori.queries.values import Values
 from pynori.rql.parser import parse
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
-from pynori.runtime.clock import ManualClock
+from pynori.runtime.time.clock import ManualClock
 from pynori.text.analyzers import find_analyzer
 
 FIELDS = ("Company", "Employee", "Freight", "Lines[].Product")

@@ -8,7 +8,7 @@ from typing import Any
 from pynori.cli.explain import asked, lines
 from pynori.queries.timings import Timings, span, timings_of
 from pynori.rql.parser import parse
-from pynori.runtime.clock import ManualClock
+from pynori.runtime.time.clock import ManualClock
 
 Run = Callable[[Any], None]
 

@@ -23,7 +23,7 @@ from pynori.documents.uploads import Uploads
 from pynori.errors import InvalidArgument
 from pynori.replication import messages
 from pynori.replication.contents import ContentReceiver, send_contents
-from pynori.runtime.rand import SeededRand
+from pynori.runtime.system.rand import SeededRand
 from pynori.server.databases.compaction import compact
 from tests.cluster.cluster_of_nodes import Cluster, run
 from tests.replication.test_links import database, pair, put

@@ -12,7 +12,7 @@ from pynori.cluster.state import ClusterState
 from pynori.errors import OperationFailed
 from pynori.replication.delay import Delay
 from pynori.replication.outgoing import Destination, OutgoingLink
-from pynori.runtime.clock import ManualClock
+from pynori.runtime.time.clock import ManualClock
 from pynori.server.tasks.responsible import responsible_node
 from tests.cluster.cluster_of_nodes import Cluster, run
 from tests.waiting import until

@@ -16,7 +16,7 @@ from pynori.errors import TimeoutExpired
 from pynori.replication.conflicts import ConflictRules
 from pynori.replication.outgoing import Destination, owner_of
 from pynori.replication.replication import Replication
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 from pynori.server.databases.compaction import compact
 from pynori.server.server import Server
 from tests.cluster.cluster_of_nodes import Cluster, Node, run

@@ -15,7 +15,7 @@ from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.kinds import Kind
 from pynori.documents.series.commands import Entry, SeriesChange
 from pynori.documents.time_rules import EXPIRATION, Sweeper
-from pynori.runtime.rand import SeededRand
+from pynori.runtime.system.rand import SeededRand
 from tests.replication.test_carried import attach, replicate, state
 
 NOW = datetime(2030, 1, 1, tzinfo=UTC)

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from pynori.rpc import messages, reflection
 from pynori.rpc.schema import schema_of
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 from tests.rpc import echo
 from tests.rpc.echo import PREFACE, Echo, Pipe, body, frame, head, prefixed
 

@@ -3,8 +3,8 @@
 from datetime import datetime, timedelta
 
 from pynori import limits
-from pynori.runtime.clock import ManualClock
-from pynori.runtime.clock_watch import NOT_COMPARED, ClockWatch
+from pynori.runtime.time.clock import ManualClock
+from pynori.runtime.time.clock_watch import NOT_COMPARED, ClockWatch
 
 YEAR = timedelta(days=365)
 

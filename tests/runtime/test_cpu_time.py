@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-from pynori.runtime import cpu_time
+from pynori.runtime.system import cpu_time
 
 
 def output_of(script: str, time_ms: int) -> bytes | None:

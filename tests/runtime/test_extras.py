@@ -5,7 +5,7 @@ import sys
 import pytest
 
 from pynori.errors import BadRequest
-from pynori.runtime.extras import require_extra
+from pynori.runtime.system.extras import require_extra
 
 
 def test_a_missing_library_names_its_extra(monkeypatch):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pynori.runtime.folders import finish_removal, leftovers, remove_folder
+from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder
 
 
 @pytest.fixture

@@ -7,8 +7,8 @@ import weakref
 import pytest
 
 from pynori import limits
-from pynori.runtime.clock import ManualClock
 from pynori.runtime.scheduling.garbage import FullCollections
+from pynori.runtime.time.clock import ManualClock
 
 pytestmark = pytest.mark.skipif(not gc.get_threshold()[2], reason="this Python collects in increments")
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 
 @pytest.fixture(autouse=True)

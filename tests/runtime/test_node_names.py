@@ -4,9 +4,9 @@ import logging
 
 import pytest
 
-from pynori.runtime import log
-from pynori.runtime.node_names import NodeNames
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.node_names import NodeNames
+from pynori.runtime.reporting.problems import Problem
 
 NAMES = NodeNames({"A": "n1", "B": "B-east", "C": ""})
 SWAPPED = NodeNames({"A": "B", "B": "a", "C": "C", "D": "n4"})

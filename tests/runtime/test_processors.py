@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pynori.runtime.resources import processors
+from pynori.runtime.system.resources import processors
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ import pynori
 from pynori.cli.check import check_of_database
 from pynori.cli.compact import compact_closed
 from pynori.cluster.consensus.store import Store, encrypt_store
-from pynori.runtime import replacement
+from pynori.runtime.files import replacement
 from pynori.security.key_ring import is_encrypted
 from tests.backup.test_commands import run as command
 from tests.encrypted import KEY

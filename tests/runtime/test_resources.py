@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pynori.runtime import resources
+from pynori.runtime.system import resources
 
 
 @pytest.mark.parametrize(

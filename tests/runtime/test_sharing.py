@@ -14,9 +14,9 @@ import pytest
 
 import pynori
 from pynori.js.engine import Program, ScriptEngine
-from pynori.runtime.cache import LruCache
-from pynori.runtime.locking import OwningThread, WrongThread
-from pynori.runtime.weak_set import SharedWeakSet
+from pynori.runtime.threadsafe.cache import LruCache
+from pynori.runtime.threadsafe.locking import OwningThread, WrongThread
+from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 from pynori.text.stemmer import stemmer
 
 THREADS = 4

@@ -7,10 +7,10 @@ from datetime import UTC, datetime
 
 import pytest
 
-from pynori.runtime import log
-from pynori.runtime.clock import ManualClock, wire_time
-from pynori.runtime.rand import SeededRand, SystemRand, base64_id, guid
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks, cancel_with_arguments
+from pynori.runtime.system.rand import SeededRand, SystemRand, base64_id, guid
+from pynori.runtime.time.clock import ManualClock, wire_time
 
 
 def test_failed_tasks_are_reported_and_the_rest_goes_on() -> None:

@@ -19,7 +19,7 @@ from pynori.api.options import Options
 from pynori.client.tls import client_tls
 from pynori.config import Settings
 from pynori.errors import BadRequest, CannotStart, InvalidArgument
-from pynori.runtime import extras
+from pynori.runtime.system import extras
 from pynori.security.certificates import read_certificates
 from pynori.security.credentials import read_credential
 from pynori.security.issuing import issue, rsa_key

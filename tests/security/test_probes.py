@@ -10,7 +10,7 @@ from pynori.client.http import HttpClient, RequestFailed
 from pynori.http.connection.probes import listen_for_probes
 from pynori.http.routes import ROUTES
 from pynori.runtime.net.address import Address
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
 from tests.secured import Certificates, secured_server
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from pynori import limits
 from pynori.errors import InvalidArgument, InvalidQuery, OperationCanceled, OperationFailed, Overloaded
-from pynori.runtime.clock import ManualClock
+from pynori.runtime.time.clock import ManualClock
 from pynori.server.base.operations import Operations
 
 

@@ -21,7 +21,7 @@ from pynori.cluster.consensus.store import Store
 from pynori.documents.kinds import Kind
 from pynori.documents.series.commands import Entry, SeriesChange
 from pynori.errors import Corrupt, PynoriError
-from pynori.runtime.clock import SystemClock, wire_ticks
+from pynori.runtime.time.clock import SystemClock, wire_ticks
 from pynori.server import health
 from pynori.server import server as server_module
 from pynori.server.server import Server

@@ -8,7 +8,7 @@ import pytest
 
 from pynori import limits
 from pynori.config import Settings
-from pynori.runtime.clock import SystemClock
+from pynori.runtime.time.clock import SystemClock
 from pynori.server import health
 from pynori.server.server import Server
 from pynori.server.services.scrubber import Scrubber

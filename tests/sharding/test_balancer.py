@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from pynori.orchestrator.balancing import median_bucket
+from pynori.sharding.balancing import median_bucket
 from tests.sharding.databases import Refused
 from tests.sharding.transfers import Transfers
 from tests.waiting import wait_until

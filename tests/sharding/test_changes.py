@@ -9,7 +9,7 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 from websockets.sync.client import connect
 
 import pynori
-from pynori.http.sharded.watches import parse_position
+from pynori.http.sharding.watches import parse_position
 from tests.sharding.databases import Db, Refused
 from tests.sharding.test_subscriptions import Ended, Worker, drain, ids_in, subscribe, things
 from tests.sharding.test_tasks import connect_to, define_etl

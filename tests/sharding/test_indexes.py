@@ -9,8 +9,8 @@ from pynori_core.index import IndexStore
 
 from pynori.errors import Unavailable
 from pynori.indexes.group_parts import PartWriter, static_parts
-from pynori.orchestrator.instance import ShardInstance
-from pynori.server.parts.shard_indexes import ShardIndexes
+from pynori.server.parts.sharding.indexes import ShardIndexes
+from pynori.sharding.instance import ShardInstance
 from tests.sharding.databases import Refused
 from tests.waiting import wait_until
 

@@ -9,7 +9,7 @@ import pytest
 import pynori
 from pynori import limits
 from pynori.client.reservations import Reservation, _Checker
-from pynori.orchestrator.resharding import NotReady, _check_indexes
+from pynori.sharding.resharding import NotReady, _check_indexes
 from tests.sharding.databases import Refused
 from tests.sharding.extensions import extend, extension_counts
 from tests.sharding.test_changes import read_pages
@@ -54,7 +54,7 @@ def test_the_switch_waits_for_an_index_that_has_failed_only_in_a_new_shard(monke
     async def report_of(shards, group, node):
         return SimpleNamespace(index_failures={"Totals": "its files are damaged"})
 
-    monkeypatch.setattr("pynori.orchestrator.resharding.report_of", report_of)
+    monkeypatch.setattr("pynori.sharding.resharding.report_of", report_of)
     target = SimpleNamespace(title="shard 2", members=["A"])
     asyncio.run(_check_indexes(None, target, {"Totals"}))
     with pytest.raises(NotReady, match="shard 2 cannot build the index 'Totals': its files are damaged"):

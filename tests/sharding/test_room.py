@@ -13,8 +13,8 @@ import pytest
 from pynori.errors import OperationFailed, RouteNotFound
 from pynori.http.core.missing_features import no_route
 from pynori.limits import MIB
-from pynori.orchestrator import bucket_sizes
 from pynori.server.sharding.room import NewShard, Room
+from pynori.sharding import bucket_sizes
 from tests.servers import RestartableServer
 from tests.sharding.databases import Endpoint, Refused
 from tests.sharding.test_operating import command

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from pynori.orchestrator.shards import together
+from pynori.sharding.shards import together
 
 
 def test_the_streams_of_cancelled_calls_can_be_closed_after_a_failure():

@@ -3,7 +3,7 @@
 import pytest
 
 from pynori.errors import BadRequest, InvalidArgument, SqlFailed
-from pynori.runtime import extras
+from pynori.runtime.system import extras
 from pynori.sql.addresses import SqlAddress, parse_address
 from pynori.sql.connections import connect, quote_name
 from tests.sql.servers import PASSWORD, URL_PASSWORD

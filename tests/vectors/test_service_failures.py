@@ -14,7 +14,7 @@ import pytest
 
 import pynori
 from pynori.errors import OperationFailed
-from pynori.runtime.clock import ManualClock
+from pynori.runtime.time.clock import ManualClock
 from pynori.vectors import service as service_module
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService

@@ -16,7 +16,7 @@ import msgspec
 
 from pynori.api.mapping.vector import Vector
 from pynori.api.values import is_pydantic
-from pynori.runtime.imports import loaded
+from pynori.runtime.system.imports import loaded
 
 CLASSES_CACHED = 1_024
 SEQUENCES = (list, set, frozenset, tuple, deque, abc.Sequence, abc.MutableSequence, abc.Set, abc.Collection)

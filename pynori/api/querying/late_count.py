@@ -13,8 +13,8 @@ from typing import Any
 from pynori.api.names import NAMES_CACHED
 from pynori.api.querying.matching import Matching
 from pynori.errors import PynoriError
-from pynori.runtime.cache import LruCache
-from pynori.runtime.imports import loaded
+from pynori.runtime.system.imports import loaded
+from pynori.runtime.threadsafe.cache import LruCache
 
 _is_total_read: LruCache[tuple[Any, str, str], bool] = LruCache(NAMES_CACHED)  # by class, collection and condition
 

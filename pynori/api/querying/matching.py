@@ -29,7 +29,7 @@ from pynori.api.querying.rql import ALWAYS, NEVER, Clause, all_of, any_of, escap
 from pynori.api.records import ReceivedDocument, metadata_of
 from pynori.api.results import Answer, fresh_answer, read_answer
 from pynori.errors import DocumentDoesNotFit
-from pynori.runtime.clock import SystemClock, wire_time
+from pynori.runtime.time.clock import SystemClock, wire_time
 
 T = TypeVar("T")
 EVERYTHING = 2**31 - 1  # as the size of a page

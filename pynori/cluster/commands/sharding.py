@@ -18,7 +18,7 @@ from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.shardable import index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
 from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
-from pynori.runtime.commands import format_command
+from pynori.runtime.reporting.commands import format_command
 
 
 def create(view: View, fields: Fields, index: int) -> None:

@@ -17,9 +17,9 @@ from typing import Any
 
 from pynori import limits
 from pynori.errors import Forbidden, Unavailable
-from pynori.runtime import log
 from pynori.runtime.net.channel import Channel, ChannelClosed, Receiver, connect
 from pynori.runtime.net.sockets import ClientTls, only_nodes
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 
 _REMOVED = 3  # the kind of the frame for a node that has left the cluster and may not know

@@ -52,10 +52,10 @@ from pynori.cluster.raft.types import (
     RaftSnapshot,
 )
 from pynori.errors import NoLeader, RequestTimeout, StorageFailed, Unavailable, from_engine
-from pynori.runtime import log
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.rand import Rand
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.system.rand import Rand
 
 
 class Leaders:

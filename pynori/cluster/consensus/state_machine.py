@@ -22,7 +22,7 @@ from pynori.cluster.model.compare_exchange import EXPIRY, VALUES, group_of
 from pynori.cluster.raft.membership import MembershipChange, decode_change
 from pynori.cluster.raft.types import ChangeRefused, Entry, EntryKind, Membership, Superseded
 from pynori.errors import OperationFailed, OutcomeNotKnown, PynoriError, StorageFailed
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 
 @dataclass(slots=True)

@@ -32,9 +32,9 @@ from pynori.cluster.consensus.store import Dump, Store
 from pynori.cluster.consensus.wire import decode_message, encode_message
 from pynori.cluster.raft.types import Message, MessageKind, RaftSnapshot
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
-from pynori.runtime import log
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import ClientTls, only_nodes
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 
 OPERATION = "state"

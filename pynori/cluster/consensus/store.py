@@ -25,8 +25,8 @@ from pynori import limits
 from pynori.cluster.consensus import wire
 from pynori.cluster.consensus.entries import Mark, marks_of
 from pynori.cluster.raft.types import Entry, HardState, Membership
-from pynori.runtime.folders import sync_directory
-from pynori.runtime.replacement import finish_replacement, replace_files
+from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.files.replacement import finish_replacement, replace_files
 from pynori.security.key_ring import is_encrypted
 from pynori.security.keys import Key
 

@@ -27,10 +27,10 @@ from pynori.cluster.membership.swim_types import (
     SwimMessage,
     SwimOptions,
 )
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.clock_watch import ClockWatch, Reading
-from pynori.runtime.rand import Rand
+from pynori.runtime.reporting import log
+from pynori.runtime.system.rand import Rand
+from pynori.runtime.time.clock import Clock
+from pynori.runtime.time.clock_watch import ClockWatch, Reading
 
 
 class _News(msgspec.Struct, array_like=True, frozen=True):

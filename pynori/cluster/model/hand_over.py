@@ -20,7 +20,7 @@ import msgspec
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as groups
 from pynori.errors import OperationFailed, PynoriError
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.sharding.shard_names import describe_group
 
 
 class CopyReport(msgspec.Struct, frozen=True):

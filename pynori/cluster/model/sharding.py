@@ -18,11 +18,11 @@ from typing import Any, Final
 from pynori_core.documents import id_bucket
 
 from pynori.errors import InvalidArgument, ShardUnavailable
-from pynori.runtime.buckets import BUCKET_COUNT as BUCKET_COUNT
-from pynori.runtime.buckets import Buckets as Buckets
-from pynori.runtime.buckets import bitmap as bitmap
-from pynori.runtime.commands import format_command
-from pynori.runtime.shard_names import SEPARATOR as SEPARATOR
+from pynori.runtime.reporting.commands import format_command
+from pynori.runtime.sharding.buckets import BUCKET_COUNT as BUCKET_COUNT
+from pynori.runtime.sharding.buckets import Buckets as Buckets
+from pynori.runtime.sharding.buckets import bitmap as bitmap
+from pynori.runtime.sharding.shard_names import SEPARATOR as SEPARATOR
 
 SHARD: Final = "Shard"
 SHARDED_DATABASE: Final = "ShardedDatabase"

@@ -22,7 +22,7 @@ from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
 from pynori.cluster.membership.gossip import Gossip
-from pynori.cluster.model import database_topology, shard_table, topology
+from pynori.cluster.model import database_topology, keyvalue, topology
 from pynori.cluster.raft.types import Membership
 from pynori.cluster.state.certificates import Certificates
 from pynori.cluster.state.client_configuration import ClientConfiguration
@@ -42,17 +42,17 @@ from pynori.cluster.state.questions import ask_while_connected
 from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.cluster.state.shapes import Shapes
-from pynori.cluster.state.sharded import ShardedDatabases
+from pynori.cluster.state.sharding import ShardedDatabases
 from pynori.cluster.state.tokens import Tokens
 from pynori.cluster.state.transactions import ClusterWideTransactions
 from pynori.errors import OperationFailed, OutcomeNotKnown
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import ClientTls, only_nodes
-from pynori.runtime.problems import Problem, Severity
-from pynori.runtime.rand import Rand, guid
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.system.rand import Rand, guid
+from pynori.runtime.time.clock import Clock
 from pynori.security.keys import Key
 
 # The feature level of this version: which commands, tasks and frames it knows. A hello without one has level 1.
@@ -485,9 +485,9 @@ class ClusterState(Replica):
         if self.tables["records"]:
             return f"a node must have no databases to join a cluster, and this one has {len(self.tables['records'])}"
         keys = {key for key in self.tables["cluster"] if not key.startswith((certificates.PREFIX, tokens.PREFIX))}
-        if shard_table.LAYOUT in keys:
+        if keyvalue.LAYOUT in keys:
             return "a node must not have used the key-value service to join a cluster"
-        if keys - {"identity", "topology", certificates.KEY, tokens.USED_KEY, levels.KEY, SETTINGS, shard_table.NODES}:
+        if keys - {"identity", "topology", certificates.KEY, tokens.USED_KEY, levels.KEY, SETTINGS, keyvalue.NODES}:
             return "a node must have no server-wide settings to join a cluster"
         return ""
 

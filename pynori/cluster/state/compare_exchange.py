@@ -24,7 +24,7 @@ from pynori.cluster.model.compare_exchange import (
 from pynori.cluster.model.records import RESTORED_AT, values_id
 from pynori.cluster.state.replica import Replica
 from pynori.errors import CompareExchangeKeyTooBig, DatabaseDoesNotExist, InvalidArgument
-from pynori.runtime.clock import Clock, wire_ticks
+from pynori.runtime.time.clock import Clock, wire_ticks
 
 COUNTS = "compare_exchange_counts"
 

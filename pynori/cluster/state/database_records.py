@@ -15,7 +15,7 @@ from pynori.cluster.model.hand_over import Delete, Terms
 from pynori.cluster.model.records import Record
 from pynori.cluster.state.replica import Replica
 from pynori.errors import OperationFailed, RaftConcurrency
-from pynori.runtime.rand import Rand, base64_id
+from pynori.runtime.system.rand import Rand, base64_id
 
 
 class DatabaseRecords:

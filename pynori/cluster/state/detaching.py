@@ -8,9 +8,9 @@ from typing import Any
 from pynori.cluster.commands import backups, cdc_slots
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.store import SMALL_TABLES, Store
-from pynori.cluster.model import records, shard_table, topology
+from pynori.cluster.model import keyvalue, records, topology
 from pynori.cluster.state.reforming import Reformation
-from pynori.runtime.rand import Rand, guid
+from pynori.runtime.system.rand import Rand, guid
 
 
 def plan_detachment(store: Store, plan: Reformation, rand: Rand) -> list[str]:
@@ -41,10 +41,10 @@ def _disable_server_wide_tasks(view: View) -> list[str]:
     """Return the names of the snapshot schedules. Those of the backups are listed with their copies in the records."""
     if server_wide := view.get("cluster", backups.SERVER_WIDE):
         view.put("cluster", backups.SERVER_WIDE, list(map(_disabled, server_wide)))
-    schedules = view.get("cluster", shard_table.SCHEDULES) or {}
+    schedules = view.get("cluster", keyvalue.SCHEDULES) or {}
     if schedules:
         stopped = {name: {**schedule, "task": _disabled(schedule["task"])} for name, schedule in schedules.items()}
-        view.put("cluster", shard_table.SCHEDULES, stopped)
+        view.put("cluster", keyvalue.SCHEDULES, stopped)
     return sorted(schedules)
 
 

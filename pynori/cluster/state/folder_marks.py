@@ -18,7 +18,7 @@ from pathlib import Path
 
 import msgspec
 
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
 
 RECORD = "origin.json"
 DETACHED = "detached"  # an empty file: the database is in a detached copy, and has the id of its original

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.cluster.consensus.store import Changed
-from pynori.cluster.model import shard_table, topology
-from pynori.runtime.node_names import NO_NAMES, NodeNames
+from pynori.cluster.model import keyvalue, topology
+from pynori.runtime.reporting.node_names import NO_NAMES, NodeNames
 
-_SOURCES = (topology.KEY, ("cluster", shard_table.NODES))
+_SOURCES = (topology.KEY, ("cluster", keyvalue.NODES))
 
 
 class Naming:
@@ -26,7 +26,7 @@ class Naming:
 
     def _read(self) -> None:
         known = self._table.get(topology.KEY[1], {"nodes": {}})
-        registered = self._table.get(shard_table.NODES, {}).get("nodes", {})
+        registered = self._table.get(keyvalue.NODES, {}).get("nodes", {})
         node_ids = self._node_ids | {int(raft_id): node["name"] for raft_id, node in registered.items()}
         raft_ids = {tag: node["id"] for tag, node in topology.nodes(known).items()}
         by_tag = {tag: node_ids.get(raft_id, "") for tag, raft_id in raft_ids.items()}

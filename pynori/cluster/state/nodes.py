@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from pynori import limits
 from pynori.cluster.commands import levels, removals
-from pynori.cluster.model import shard_table, topology
+from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.model.records import has_schemas
 from pynori.cluster.raft.membership import MembershipChange
@@ -21,9 +21,9 @@ from pynori.cluster.state import ClusterState, identity
 from pynori.cluster.state.questions import answer_with, ask_node, lacks_operation
 from pynori.cluster.state.roll_call import RollCall
 from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError
-from pynori.runtime import log
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.net.channel import Channel, ChannelClosed
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
 
 OPERATION = "join"
@@ -93,7 +93,7 @@ class Nodes:
         await state.driver.read_barrier()  # without a majority, the other node must not be told that it has joined
         if self._node(state.node_tag)["url"] != state.url:
             await self._tell_address()
-        if shard_table.NODES in state.tables["cluster"]:
+        if keyvalue.NODES in state.tables["cluster"]:
             await self._require_shard_commands(url)
         level = await self._level_at(url)
 
@@ -157,7 +157,7 @@ class Nodes:
         state = self._state
         await state.driver.read_barrier()
         node = self._node(tag)
-        if drain and node["id"] in shard_table.members(state.tables["cluster"]):
+        if drain and node["id"] in keyvalue.members(state.tables["cluster"]):
             await self.preview_removal(tag, force=force, is_lost=is_lost)
             await state.driver.propose("shards.leave", {"id": node["id"], "leaving": True})
             return await self.wait_for_removal(tag)
@@ -209,7 +209,7 @@ class Nodes:
 
     async def keep(self, tag: str) -> None:
         """Stop draining a node."""
-        if (node_id := self._node(tag)["id"]) in shard_table.members(self._state.tables["cluster"]):
+        if (node_id := self._node(tag)["id"]) in keyvalue.members(self._state.tables["cluster"]):
             await self._state.driver.propose("shards.leave", {"id": node_id, "leaving": False})
 
     async def wait_for_removal(self, tag: str) -> int:
@@ -217,11 +217,11 @@ class Nodes:
         table, loop = self._state.tables["cluster"], asyncio.get_running_loop()
         node_id = topology.nodes(self._state.topology).get(tag, {}).get("id", 0)
         deadline = loop.time() + limits.SHARD_DRAIN_WAIT_MS / 1_000
-        while node := shard_table.members(table).get(node_id):
+        while node := keyvalue.members(table).get(node_id):
             if not node["leaving"]:
                 raise OperationFailed(f"the removal of node '{tag}' was cancelled")
             if loop.time() > deadline:
-                if not (held := shard_table.held_by(table, node_id)):
+                if not (held := keyvalue.held_by(table, node_id)):
                     await self.preview_removal(tag)  # raises what keeps the leader from removing it
                 return max(1, held)
             await asyncio.sleep(limits.SHARD_REPORT_MS / 1_000)

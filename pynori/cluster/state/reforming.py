@@ -16,9 +16,9 @@ from pynori.cluster.commands import databases, levels, nodes
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.state_machine import StateMachine
 from pynori.cluster.consensus.store import SMALL_TABLES, Round, Store
-from pynori.cluster.model import database_topology, shard_table, topology
+from pynori.cluster.model import database_topology, keyvalue, topology
+from pynori.cluster.model.keyvalue_terms import term_after
 from pynori.cluster.model.records import group_id, instances
-from pynori.cluster.model.shard_terms import term_after
 from pynori.cluster.raft.types import HardState, Membership
 from pynori.errors import OperationFailed
 
@@ -70,16 +70,16 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
         nodes.change_membership(view, topology.removal(each, node["id"]), index)
     url = topology.nodes(known)[tag]["url"]
     nodes.change_membership(view, topology.addition(tag, node_id, url, topology.MEMBER), index)
-    layout = view.get("cluster", shard_table.LAYOUT)
-    started = sorted(int(key.removeprefix(shard_table.SHARD)) for key in view.keys("cluster", shard_table.SHARD))
-    terms = [view.get("cluster", shard_table.shard_key(shard))["term"] for shard in started]
-    known_term = max([view.get("cluster", shard_table.LEAST_TERM) or 0, *terms])
+    layout = view.get("cluster", keyvalue.LAYOUT)
+    started = sorted(int(key.removeprefix(keyvalue.SHARD)) for key in view.keys("cluster", keyvalue.SHARD))
+    terms = [view.get("cluster", keyvalue.shard_key(shard))["term"] for shard in started]
+    known_term = max([view.get("cluster", keyvalue.LEAST_TERM) or 0, *terms])
     least_term = max(least_term, term_after(known_term, limits.REFORM_TERM_GAP, least_term))
-    had_service = view.get("cluster", shard_table.NODES) is not None
+    had_service = view.get("cluster", keyvalue.NODES) is not None
     keeps_shards = _keep_shards(view, node_id, index)
     if had_service:  # these hold for all shards, since the majority may have used some that this node never heard of
-        view.put("cluster", shard_table.LEAST_TERM, least_term)
-        view.put("cluster", shard_table.REFORMED_AT, index)
+        view.put("cluster", keyvalue.LEAST_TERM, least_term)
+        view.put("cluster", keyvalue.REFORMED_AT, index)
         levels.note_level(view)
     work = Round(
         hard_state=HardState(term, 0, index), applied=index, applied_term=term, changes=view.changes,
@@ -107,17 +107,17 @@ def _keep_database(view: View, key: str, tag: str, index: int) -> None:
 
 def _keep_shards(view: View, node_id: int, index: int) -> bool:
     """Place all shards on this node. If it does not run the service, the service begins again without keys."""
-    own = (view.get("cluster", shard_table.NODES) or {}).get("nodes", {}).get(str(node_id))
+    own = (view.get("cluster", keyvalue.NODES) or {}).get("nodes", {}).get(str(node_id))
     if own is None:
-        for key in set(view.keys("cluster", shard_table.PREFIX)) - {shard_table.SCHEDULES}:
+        for key in set(view.keys("cluster", keyvalue.PREFIX)) - {keyvalue.SCHEDULES}:
             view.delete("cluster", key)
         return False
-    own = {**own, "state": shard_table.ALIVE, "leaving": False}
-    view.put("cluster", shard_table.NODES, {"nodes": {str(node_id): own}, "etag": index})
-    if (layout := view.get("cluster", shard_table.LAYOUT)) is not None:
-        plan = shard_table.plan_value({node_id: own["zone"]}, [[node_id]] * layout["shards"])
-        view.put("cluster", shard_table.PLAN, {**plan, "etag": index})
-    for key in view.keys("cluster", shard_table.SHARD):
+    own = {**own, "state": keyvalue.ALIVE, "leaving": False}
+    view.put("cluster", keyvalue.NODES, {"nodes": {str(node_id): own}, "etag": index})
+    if (layout := view.get("cluster", keyvalue.LAYOUT)) is not None:
+        plan = keyvalue.plan_value({node_id: own["zone"]}, [[node_id]] * layout["shards"])
+        view.put("cluster", keyvalue.PLAN, {**plan, "etag": index})
+    for key in view.keys("cluster", keyvalue.SHARD):
         entry = view.get("cluster", key)
         alone = {name: [node_id] for name in ("founders", "replicas", "holders")}
         changed = {"goal": None, "step": entry["step"] + 1, "leader": node_id, "etag": index}

@@ -11,8 +11,8 @@ from pynori.cluster.membership.gossip import Gossip
 from pynori.cluster.model import records, topology
 from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state.replica import FIRST_TAG, Replica
-from pynori.runtime.clock import Clock
-from pynori.runtime.resources import processors
+from pynori.runtime.system.resources import processors
+from pynori.runtime.time.clock import Clock
 
 
 class Shapes:

@@ -21,7 +21,7 @@ from pynori.cluster.model.records import group_id
 from pynori.cluster.state.replica import Replica
 from pynori.errors import OutcomeNotKnown, RequestIdExpired, StorageFailed
 from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
-from pynori.runtime.clock import Clock, wire_ticks
+from pynori.runtime.time.clock import Clock, wire_ticks
 
 
 class ClusterWideTransactions:

@@ -12,7 +12,7 @@ from pynori.documents.database import Database
 from pynori.documents.kinds import Kind
 from pynori.documents.series.rows import LAST_DELETION, RowName
 from pynori.errors import with_our_errors
-from pynori.runtime.clock import Clock
+from pynori.runtime.time.clock import Clock
 
 ROWS_STEP: Final = 1_024  # read at once
 RESCAN_INTERVAL_MS: Final = 60_000  # if there are more rows than that

@@ -18,8 +18,8 @@ from urllib.parse import parse_qsl, urlencode
 from pynori import limits
 from pynori.errors import InvalidArgument, Unavailable
 from pynori.etl.folders import Folders
-from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.time.clock import SystemClock
 
 URL: Final = re.compile(r"(?is)\s*(amqps?)://(?:[^/?#]*@)?([^@/?#]*(?:/[^@?#]*)?)(?:\?[^@]*)?")
 TLS_FILES: Final = ("cacertfile", "certfile", "keyfile")

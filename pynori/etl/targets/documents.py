@@ -22,8 +22,8 @@ from pynori.etl.targets.base import METADATA, Blocked, Doubtful, HalvingTarget, 
 from pynori.etl.targets.commands import Command, Commands, delete_command
 from pynori.etl.targets.return_tasks import find_harmful_return_task, is_own_cluster
 from pynori.runtime.net.address import is_secure, without_users
-from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.system.rand import SystemRand
 
 _NO_RESPONSE: Final = (RequestFailed, ServerNotReachable, msgspec.DecodeError, KeyError, TypeError)
 _COLLECTION_MISMATCH: Final = "DocumentCollectionMismatchException"

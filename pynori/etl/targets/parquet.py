@@ -29,9 +29,9 @@ from pynori.etl.targets import parquet_columns
 from pynori.etl.targets.base import METADATA, Refused, Setting, Target, own_metadata
 from pynori.etl.targets.parquet_columns import INTEGER, STRING, TYPES, Row, Types
 from pynori.parts.fields import NUMBER, OBJECT, OBJECTS, TEXT, typed
-from pynori.runtime.extras import require_extra
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.system.extras import require_extra
 
 FORMAT: Final = "FormatVersion"  # a field of a definition; without it the version is 1
 NEWEST_FORMAT: Final = 2

@@ -21,7 +21,7 @@ from pynori.etl.targets.brokers import Broker, Message, Receipt
 from pynori.etl.targets.kafka import Kafka
 from pynori.etl.targets.rabbitmq import RabbitMq
 from pynori.parts.fields import OBJECTS, SWITCH, TEXT, typed
-from pynori.runtime.extras import require_extra
+from pynori.runtime.system.extras import require_extra
 
 BROKERS: dict[str, type[Broker]] = {"RabbitMq": RabbitMq, "Kafka": Kafka}
 NODE_URL: Final = "NodeUrl"  # in the memory: with which the source of its events begins, whichever node sends them

@@ -15,8 +15,8 @@ from pynori.cluster.model import records
 from pynori.cluster.model.sharding import plain_name
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
-from pynori.runtime import log
-from pynori.runtime.extras import require_extra
+from pynori.runtime.reporting import log
+from pynori.runtime.system.extras import require_extra
 from pynori.server.services.backups.delivery import check_key
 from pynori.server.tasks.backups.definition import Configuration
 

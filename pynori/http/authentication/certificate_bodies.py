@@ -14,7 +14,7 @@ from pynori.cluster.state.certificates import Rights
 from pynori.errors import InvalidArgument
 from pynori.http.core.access import ACCESSES, CLEARANCES, KEYS, NAMESPACE_PREFIX
 from pynori.http.core.request import Request, one_spelling
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 from pynori.server.base.bodies import NAMED_TEXTS, SWITCH, TEXT, not_supported, typed
 
 if TYPE_CHECKING:

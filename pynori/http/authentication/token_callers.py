@@ -11,8 +11,8 @@ from pynori.cluster.state.tokens import StoredToken
 from pynori.errors import TooManyFailures, Unauthenticated
 from pynori.http.authentication.proxies import Source
 from pynori.http.core.access import ACCESSES, CLEARANCES, Caller
-from pynori.runtime.cache import LruCache
-from pynori.runtime.clock import wire_time
+from pynori.runtime.threadsafe.cache import LruCache
+from pynori.runtime.time.clock import wire_time
 from pynori.security.tokens import hash_token, token_id
 from pynori.server.server import Server
 

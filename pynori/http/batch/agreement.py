@@ -30,12 +30,12 @@ from pynori.errors import (
 )
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
-from pynori.orchestrator.parts import Part
-from pynori.orchestrator.shards import Instance, Shards, together
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
+from pynori.sharding.parts import Part
+from pynori.sharding.shards import Instance, Shards, together
 
 CATCH_UP_CALL: Final = "apply transactions"
 HOLD_CALL: Final = "hold"

@@ -9,7 +9,7 @@ from pynori.cluster.model.compare_exchange import GUARD_INDEX as GUARD_INDEX
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, guard_index
 from pynori.documents.database import Database
 from pynori.errors import BadRequest, InvalidArgument
-from pynori.runtime.rand import Rand, guid
+from pynori.runtime.system.rand import Rand, guid
 
 
 class Proposal:

@@ -45,7 +45,7 @@ from pynori.http.core.router import Router
 from pynori.http.core.shapes import error_response
 from pynori.http.core.stopping import StoredWaits
 from pynori.http.routes import ROUTES
-from pynori.http.sharded.table import register_calls
+from pynori.http.sharding.table import register_calls
 from pynori.limits import (
     BUDGET_PARTS,
     COLD_WAIT_MS_MAX,
@@ -54,15 +54,15 @@ from pynori.limits import (
     DATABASES_MAX,
     SHUTDOWN_RESPONSE_MS,
 )
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.locking import OwningThread
-from pynori.runtime.metrics import DURATION_BOUNDS_MS
 from pynori.runtime.net import sockets
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.connection_budget import Closable, ConnectionBudget, Entrance
 from pynori.runtime.net.tls import Handshakes
+from pynori.runtime.reporting.metrics import DURATION_BOUNDS_MS
 from pynori.runtime.scheduling.gates import Gate
 from pynori.runtime.scheduling.memory_budget import Budget
+from pynori.runtime.threadsafe.locking import OwningThread
+from pynori.runtime.time.clock import SystemClock
 from pynori.server.process.memory import budget_bytes
 from pynori.server.security.audit import AuditLog
 from pynori.server.server import Server

@@ -11,7 +11,7 @@ from pynori_core.net import HandOver, Network
 from pynori import limits
 from pynori.config import Settings
 from pynori.http.core.compression import gzip_functions, zstd_functions
-from pynori.runtime.resources import processors
+from pynori.runtime.system.resources import processors
 
 THREADS_MAX = 4  # One event loop cannot keep more of them busy.
 RESERVED_PROCESSORS = 2  # for the event loop, and for the writer and the indexes

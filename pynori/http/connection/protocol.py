@@ -54,9 +54,9 @@ from pynori.limits import (
     REQUEST_HEAD_SIZE_BYTES_MAX,
     STREAM_CHUNK_SIZE_BYTES,
 )
-from pynori.runtime import node_names
 from pynori.runtime.net.delivery import measure_delivery, set_reset_on_close
 from pynori.runtime.net.sockets import peer_has_gone
+from pynori.runtime.reporting import node_names
 from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.runtime.scheduling.gates import Gate
 from pynori.runtime.scheduling.tasks import cancel_with_arguments

@@ -20,7 +20,7 @@ from pynori.limits import (
     ZSTD_FRAMES_MAX,
     ZSTD_WINDOW_BITS_MAX,
 )
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 
 GZIP = b"gzip"
 ZSTD = b"zstd"

@@ -17,7 +17,7 @@ from pynori.http.core.body import GZIP, GZIP_WINDOW_BITS, ZSTD
 from pynori.http.core.request import Request
 from pynori.limits import ACCEPT_ENCODINGS_CACHED, COMPRESSED_SIZE_BYTES_MAX, KIB
 from pynori.runtime.codecs import MissingCodec, find_addresses
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 
 LEVEL = 1
 FIXED_CODES_SIZE_BYTES_MAX = 16 * KIB  # below it, making a body's own Huffman codes takes as long as all the rest

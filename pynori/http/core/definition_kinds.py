@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 from pynori.cluster.commands import backups, certificates, subscriptions
 from pynori.cluster.commands.task_statuses import FIRST_ID, status_id
 from pynori.cluster.consensus.preconditions import Row
+from pynori.cluster.model.keyvalue import SCHEDULES
 from pynori.cluster.model.records import all_tasks, find_name
-from pynori.cluster.model.shard_table import SCHEDULES
 from pynori.cluster.state import ClusterState
 from pynori.http.core.access import Permission
 from pynori.indexes.tables import with_stated_rule

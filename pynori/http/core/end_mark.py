@@ -14,7 +14,7 @@ from functools import cache
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, field
 from pynori.runtime.net.http_connection import END_MARK_FIELD, MARK_ALWAYS, MARK_STREAMED
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
 
 _FIELD_NAME = END_MARK_FIELD.lower().encode("ascii")
 _WISHES = (MARK_STREAMED.encode("ascii"), MARK_ALWAYS.encode("ascii"))

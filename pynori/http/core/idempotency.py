@@ -17,8 +17,8 @@ from pynori.http.core.body import BodyBroken, BodyStream
 from pynori.http.core.response import Answer, Reply, Response, StreamResponse, close_chunks, settle
 from pynori.http.core.shapes import as_pynori_error, error_response
 from pynori.limits import IDEMPOTENCY_CACHE_SIZE_BYTES, IDEMPOTENT_RESPONSE_SIZE_BYTES_MAX, LOOP_BODY_SIZE_BYTES_MAX
-from pynori.runtime.cache import LruCache
 from pynori.runtime.scheduling import gil
+from pynori.runtime.threadsafe.cache import LruCache
 
 IDEMPOTENCY_KEY = b"pynori-idempotency-key"  # `Idempotency-Key` belongs to the key-value service, and has other rules
 

@@ -141,7 +141,7 @@ class Route:
     is_audited: bool = False  # its requests go into the audit log; true by itself for what an administrator changes
     reads_values: bool = False  # its handler asks for `Request.json`, so a thread reads a long body beforehand
     loads: bool = True  # an idle database is loaded first; else only when the handler asks for it
-    sharding: Sharding | None = None  # how a route of a database serves a sharded one; see `http/sharded/table.py`
+    sharding: Sharding | None = None  # how a route of a database serves a sharded one; see `http/sharding/table.py`
 
     def __post_init__(self) -> None:
         if self.permission >= Permission.DATABASE_ADMIN and self.method != "GET":

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from pynori.http.core.missing_features import no_handler, no_route
 from pynori.http.core.request import Route, decode_percent, one_spelling
 from pynori.limits import ROUTER_PATHS_MAX
-from pynori.runtime.locking import OwningThread
+from pynori.runtime.threadsafe.locking import OwningThread
 
 DATABASE = "{db}"
 FILE = "{file}"

@@ -11,7 +11,7 @@ from pynori_core.base import EngineError
 from pynori.config.page import explained
 from pynori.errors import CODE_FIELD, InternalError, PynoriError, from_engine
 from pynori.http.core.response import Response, encode_json, field
-from pynori.runtime.log import mask_tokens
+from pynori.runtime.reporting.log import mask_tokens
 
 HUMANE_SIZES_CACHED = 1_024  # Statistics show four sizes for each collection, and few of them change.
 

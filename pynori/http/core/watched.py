@@ -9,9 +9,9 @@ from pynori import limits
 from pynori.errors import PynoriError
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
-from pynori.runtime import log
-from pynori.runtime.clock import wire_time
-from pynori.runtime.log import mask_tokens
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.log import mask_tokens
+from pynori.runtime.time.clock import wire_time
 from pynori.server.monitor.traffic import Traffic
 
 

@@ -19,7 +19,7 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers.databases import record_of
 from pynori.replication.relay import relay
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 from pynori.server.base.bodies import SWITCH, TEXTS, duration_ms, typed
 from pynori.server.base.operations import Operation
 from pynori.server.databases.ongoing import BACKUP, known_task, named

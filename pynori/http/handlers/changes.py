@@ -25,7 +25,7 @@ from pynori.http.core.access import ANYBODY, Caller
 from pynori.http.core.head import WEBSOCKET
 from pynori.http.core.request import Request
 from pynori.http.core.response import Upgrade, encode_json, field
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 from pynori.server.base.operations import Operation
 from pynori.server.parts.changes.feed import NAME_SEPARATOR, ChangeFeed
 

@@ -26,11 +26,11 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response
 from pynori.http.handlers.identities import resolve_all_repeatably
 from pynori.limits import GIL_STEP_ITEMS, STATE_LOOP_SIZE_BYTES_MAX
-from pynori.orchestrator.shards import Shards, together
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.cluster_transactions import Outcome, Seen
 from pynori.server.server import Server
+from pynori.sharding.shards import Shards, together
 
 DOCUMENT_COMMANDS = (Put, Delete)
 RESULTS_CALL = "transaction results"

@@ -27,7 +27,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Reply, Response, json_response
 from pynori.http.core.secrets import shown_to
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
 from pynori.server.databases.record_checks import (
     MISSING_TASKS,

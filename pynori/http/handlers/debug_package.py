@@ -17,8 +17,8 @@ import msgspec
 
 import pynori
 from pynori.http.core.secrets import without_secrets
-from pynori.runtime.clock import wire_time
 from pynori.runtime.net.address import without_users
+from pynori.runtime.time.clock import wire_time
 from pynori.server.monitor.reports import Question, Report
 from pynori.server.server import Server
 

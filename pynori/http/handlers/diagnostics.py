@@ -11,7 +11,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import humane_size
 from pynori.limits import QUERY_WAIT_MS_MAX
-from pynori.runtime import resources
+from pynori.runtime.system import resources
 
 
 def alive(request: Request) -> Response:

@@ -17,8 +17,8 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.handlers.databases import named_record, record_of, refuse_sharded
 from pynori.http.handlers.tasks import mentors_of
 from pynori.replication.relay import relay
-from pynori.runtime.journal_folders import journal_folder, move_journals
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.files.journal_folders import journal_folder, move_journals
+from pynori.runtime.sharding.shard_names import describe_group
 from pynori.server.databases import relocation
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.ongoing import TASK_TYPES, check_versions, find_task, own_task

@@ -10,8 +10,8 @@ from pynori.errors import DatabaseDoesNotExist, InvalidArgument
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, field, json_response
-from pynori.runtime import log
-from pynori.runtime.problems import ALL_DATABASES
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import ALL_DATABASES
 from pynori.server.monitor.alerts import merged
 from pynori.server.monitor.peer_history import kept_by
 

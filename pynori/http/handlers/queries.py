@@ -56,8 +56,8 @@ from pynori.queries.results.execution import Execution
 from pynori.queries.running import as_json
 from pynori.queries.service import PlannedQuery, parsed, plan_query, reads_cluster_state
 from pynori.queries.threads import gather, leave_the_loop, threaded
-from pynori.runtime.clock import wire_time
-from pynori.runtime.durations import timespan_ms
+from pynori.runtime.time.clock import wire_time
+from pynori.runtime.time.durations import timespan_ms
 
 NO_CACHE: Final = b"Cache-Control: no-cache\r\n"  # a client has to ask again each time, though it sees no change
 MERGED: Final = "merged"  # a query key with which a shard merges the groups, facets or suggestions of all shards

@@ -25,7 +25,7 @@ from pynori.replication.incoming import IncomingLink
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, OutgoingLink
 from pynori.replication.resolver import Merged, merged_by, with_default_collection
 from pynori.replication.verify import DELETE, KEEP, Difference
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 from pynori.server.databases.code_checks import checked_solver
 from pynori.server.parts.replication import verify_members
 

@@ -30,7 +30,7 @@ from pynori.http.handlers.save_waits import Waits
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
 from pynori.runtime.scheduling import gil
-from pynori.server.parts.shard import DatabaseShard
+from pynori.server.parts.sharding.instance import DatabaseShard
 
 ENTRY_SIZE_BYTES = 1_000  # of a remembered response, beside its body
 _TICKET = f"{TICKET_FIELD}: %b\r\n".encode("ascii")

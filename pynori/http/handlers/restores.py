@@ -15,7 +15,7 @@ from pynori.backup.order import RestoreOrder
 from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 from pynori.security.keys import Key
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXT, not_supported, typed
 from pynori.server.transfer.restores import Restore

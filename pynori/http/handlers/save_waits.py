@@ -16,10 +16,10 @@ from pynori.errors import ShardUnavailable, TimeoutExpired, Unavailable
 from pynori.http.core.request import Request, RequestListener
 from pynori.http.core.stopping import StoredWaits
 from pynori.limits import GIL_STEP_ITEMS
-from pynori.orchestrator.shards import together
-from pynori.runtime.durations import timespan_ms
 from pynori.runtime.scheduling import gil
+from pynori.runtime.time.durations import timespan_ms
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.sharding.shards import together
 from pynori.text.filters import lower
 
 WAIT_FOR_INDEXES = "waitforindexestimeout"

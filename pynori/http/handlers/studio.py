@@ -21,7 +21,7 @@ from pynori.queries import by_query
 from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.service import parsed
 from pynori.rql.ast import Query, is_call
-from pynori.runtime.studio_files import PAGE_FIELDS, START, page_files
+from pynori.runtime.files.studio_files import PAGE_FIELDS, START, page_files
 from pynori.server.base.bodies import TEXT, typed
 
 RULES = b"".join(field(name, value) for name, value in PAGE_FIELDS.items())

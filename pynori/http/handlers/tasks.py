@@ -18,7 +18,7 @@ from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers import subscriptions
 from pynori.http.handlers.databases import record_of
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 from pynori.server.databases.ongoing import (
     BACKUP,
     CONNECTION_STRINGS,

@@ -17,8 +17,8 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, encode_json, field, json_response
 from pynori.replication.relay import relay
-from pynori.runtime.clock import wire_time
-from pynori.runtime.log import mask_tokens
+from pynori.runtime.reporting.log import mask_tokens
+from pynori.runtime.time.clock import wire_time
 from pynori.security.tokens import generate_token, hash_token, token_id
 from pynori.server.server import Server
 

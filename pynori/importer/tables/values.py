@@ -14,7 +14,7 @@ from datetime import datetime
 
 import msgspec
 
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 
 Parser = Callable[[str], str | None]  # JSON, or None when the text is not of the type
 

@@ -22,8 +22,8 @@ from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Query, Sou
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, is_a
 from pynori.rql.optional import Outcomes, choose_clauses, evaluate_tests
-from pynori.runtime.cache import LruCache
 from pynori.runtime.scheduling import gil
+from pynori.runtime.threadsafe.cache import LruCache
 from pynori.text.filters import lower
 
 

@@ -41,9 +41,9 @@ from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.service import etag_seed, time_read_by
 from pynori.rql.optional import evaluate_tests
 from pynori.rql.parser import parse
-from pynori.runtime.clock import Clock, SystemClock, wire_time
-from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.system.resources import processors
+from pynori.runtime.time.clock import Clock, SystemClock, wire_time
 
 if TYPE_CHECKING:
     from collections.abc import Callable

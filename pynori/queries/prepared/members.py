@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.queries.values import Values
-    from pynori.runtime.clock import Clock
+    from pynori.runtime.time.clock import Clock
 
 NEED_ONLY_IDS: Final = frozenset(EXTENSION_INCLUDES)
 NEED_WHOLE_DOCUMENTS: Final = frozenset(("cmpxchg", "timings"))  # these look into a projection, or measure it

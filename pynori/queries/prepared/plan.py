@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from pynori.queries.match.index_source import OpenIndex
     from pynori.queries.prepared.rows import RowResults
     from pynori.rql.ast import Query
-    from pynori.runtime.clock import Clock
+    from pynori.runtime.time.clock import Clock
 
 PLAIN_NAME = re.compile(r"\w+(\[\])?")  # a part of an `include` path that the engine can follow
 NEEDS_WHOLE_REQUEST = re.compile(r"\bargs\b", re.IGNORECASE)  # a script that reads this needs more than a shape knows

@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.queries.prepared.index_plans import IndexPlans
     from pynori.queries.results.projection import ScriptRunner
-    from pynori.runtime.clock import Clock
+    from pynori.runtime.time.clock import Clock
 
 JSON_NULL: Final = msgspec.Raw(b"null")
 

@@ -35,8 +35,8 @@ from pynori.queries.results.whole import ScannedResults, WholeResults
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
 from pynori.rql.ast import Path, Query, included
-from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.scheduling import gil
+from pynori.runtime.time.clock import Clock, wire_time
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot

@@ -7,8 +7,8 @@ import socket
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from pynori.runtime import log
 from pynori.runtime.net.connection_budget import REVIEW_S
+from pynori.runtime.reporting import log
 
 if TYPE_CHECKING:
     from pynori_core.net import Network

@@ -2,7 +2,7 @@
 
 A call has a name and arguments, and ends with a result or an error. Values travel as MessagePack, so tuples arrive as
 lists. A stream is pulled by its reader one item at a time, which gives it backpressure without stopping other calls.
-`pynori/orchestrator/PROTOCOL.md` has the frames.
+`pynori/sharding/PROTOCOL.md` has the frames.
 """
 
 from __future__ import annotations

@@ -26,7 +26,8 @@ from weakref import WeakSet
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from pynori import limits
-from pynori.runtime import log, resources
+from pynori.runtime.reporting import log
+from pynori.runtime.system import resources
 
 REVIEW_S = 0.05  # between two reviews while connections wait
 _ACCEPTED_AT_ONCE_MAX = 32  # by the transport, so it may exceed the budget by that many

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pynori.limits import LISTEN_BACKLOG
-from pynori.runtime.weak_set import SharedWeakSet
+from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 
 PATH_SIZE_MAX = 107  # of a socket's address
 

@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from pynori import limits
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 if TYPE_CHECKING:
     from pynori_core.net import Socket, TlsContext

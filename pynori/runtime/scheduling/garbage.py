@@ -15,7 +15,7 @@ import gc
 import sys
 
 from pynori import limits
-from pynori.runtime.clock import Clock
+from pynori.runtime.time.clock import Clock
 
 NEVER = 2**31 - 1
 YOUNG_OBJECTS_MAX = 7_000  # above what a batch of small requests holds

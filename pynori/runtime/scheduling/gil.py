@@ -12,7 +12,7 @@ import msgspec
 from pynori_core.base import bytes_of
 
 from pynori.limits import GIL_STEP_ITEMS, GIL_STEP_SIZE_BYTES
-from pynori.runtime.rand import SystemRand
+from pynori.runtime.system.rand import SystemRand
 
 Item = TypeVar("Item")
 MARK_SIZE_BYTES = 38  # of the object that stands for a large one: {"32 random digits":0}

@@ -17,8 +17,8 @@ from concurrent.futures import Future, wait
 from contextvars import ContextVar
 from typing import Final, Protocol, TypeVar
 
-from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling.query_memory import Account
+from pynori.runtime.time.clock import SystemClock
 
 Result = TypeVar("Result")
 ITEMS_UNCHECKED: Final = 256

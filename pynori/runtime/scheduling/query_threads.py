@@ -25,9 +25,9 @@ from pynori.limits import (
     QUERY_THREADS,
     QUERY_THREADS_MAX,
 )
-from pynori.runtime.locking import OwningThread
-from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.turns import Turns
+from pynori.runtime.system.resources import processors
+from pynori.runtime.threadsafe.locking import OwningThread
 
 
 class QueryShares:

@@ -7,7 +7,7 @@ import inspect
 from collections.abc import Coroutine
 from typing import Any
 
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 
 class Tasks:

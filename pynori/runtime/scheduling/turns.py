@@ -15,8 +15,8 @@ from contextlib import asynccontextmanager
 from weakref import WeakValueDictionary
 
 from pynori.limits import QUERY_NEIGHBOUR_MS, QUERY_TURN_MS
-from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.background import HIGH, LOW, background_of
+from pynori.runtime.system.resources import processors
 
 
 class Turns:

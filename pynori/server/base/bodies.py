@@ -23,8 +23,8 @@ from pynori.parts.fields import (
     FieldType,
     typed,
 )
-from pynori.runtime.clock import wire_ticks
-from pynori.runtime.durations import timespan_ms
+from pynori.runtime.time.clock import wire_ticks
+from pynori.runtime.time.durations import timespan_ms
 
 __all__ = [
     "NAMED_OBJECTS", "NAMED_TEXTS", "NUMBER", "OBJECT", "OBJECTS", "SWITCH", "TEXT", "TEXTS", "FieldType",

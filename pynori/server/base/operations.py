@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 from pynori import limits
 from pynori.errors import InvalidArgument, OperationCanceled, OperationFailed, Overloaded, PynoriError
 from pynori.parts.part import Part
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.locking import OwningThread
-from pynori.runtime.rand import Rand
+from pynori.runtime.system.rand import Rand
+from pynori.runtime.threadsafe.locking import OwningThread
+from pynori.runtime.time.clock import Clock, wire_time
 
 # The .NET client makes an object of the class that `$type` names. These are the classes of progress and of result, by
 # the kind of operation; an operation of another kind names them itself.

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from prometheus_client.metrics_core import Metric
 
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
 
 
 class Service:

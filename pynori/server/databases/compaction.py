@@ -2,7 +2,7 @@
 
 The new files grow in a folder whose name begins with a dot, and the exchange leaves the old files in it. The start of
 the server removes such folders. So whenever the server ends, one complete folder has the name of the database.
-`pynori.runtime.replacement` says what happens on a file system that cannot exchange names.
+`pynori.runtime.files.replacement` says what happens on a file system that cannot exchange names.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pynori_core.tools import Compaction
 
 from pynori import limits
 from pynori.errors import OperationFailed, PynoriError, from_engine
-from pynori.runtime.replacement import replace_files
+from pynori.runtime.files.replacement import replace_files
 from pynori.server.base.operations import Operation
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases

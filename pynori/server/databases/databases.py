@@ -35,12 +35,12 @@ from pynori.errors import (
 )
 from pynori.indexes.index import Index
 from pynori.parts.schemas import checked_schemas
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.problems import Problem
-from pynori.runtime.rand import Rand
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.sharding.shard_names import describe_group
+from pynori.runtime.system.rand import Rand
+from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.operations import Operation
 from pynori.server.databases.compaction import check_compactable, compact

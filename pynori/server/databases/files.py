@@ -21,10 +21,10 @@ from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.replication.lineage import Lineage
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.folders import finish_removal, leftovers, remove_folder, sync_directory
-from pynori.runtime.rand import Rand
+from pynori.runtime.files.folders import finish_removal, leftovers, remove_folder, sync_directory
+from pynori.runtime.reporting import log
+from pynori.runtime.system.rand import Rand
+from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.databases.old_copies import OldCopies, begin_recovery

@@ -22,9 +22,9 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import RequestTimeout, Unavailable
 from pynori.parts.assembly import has_periodic_work
-from pynori.runtime import log
-from pynori.runtime.commands import format_group_command
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.commands import format_group_command
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.databases.ongoing import TASK_TYPES
 from pynori.server.databases.open_database import OpenDatabase

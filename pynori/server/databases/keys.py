@@ -21,7 +21,7 @@ from pynori.cluster.state.nodes import answer_with, ask_node
 from pynori.errors import AlreadyExists, InvalidArgument, PynoriError, Unavailable, WrongKey, with_our_errors
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.key_ring import KeyRing
 from pynori.security.keys import Key, check_value

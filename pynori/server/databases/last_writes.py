@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping
 
 from pynori import limits
 from pynori.cluster.state import ClusterState
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 from pynori.server.databases.open_database import OpenDatabase
 
 LOOK_S = 0.02

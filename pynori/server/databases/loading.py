@@ -17,7 +17,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.errors import Overloaded
-from pynori.runtime.clock import Clock
+from pynori.runtime.time.clock import Clock
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases

@@ -36,12 +36,12 @@ from pynori.indexes.folders import IndexFolders
 from pynori.replication import forks
 from pynori.replication.lineage import Lineage, counts_of, fill_from, tell_position
 from pynori.replication.outgoing import Destination, ask_position
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.files.replacement import replace_files
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.rand import Rand
-from pynori.runtime.replacement import replace_files
+from pynori.runtime.reporting import log
+from pynori.runtime.system.rand import Rand
+from pynori.runtime.time.clock import Clock
 from pynori.server.databases.positions import reader_ahead_of
 from pynori.server.tasks import external_replication
 

@@ -22,8 +22,8 @@ from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.backups import definition, status
 from pynori.server.tasks.etl import kinds as etl
-from pynori.server.tasks.in_shards import check_sharded_task
 from pynori.server.tasks.responsible import all_tasks
+from pynori.server.tasks.sharding import check_sharded_task
 
 # By the type that a connection string states, the field of the record that holds those of the type.
 CONNECTION_STRINGS = {

@@ -23,9 +23,9 @@ from pynori.parts.assembly import Parts
 from pynori.parts.part import Part
 from pynori.queries.prepared.cache import PreparedQueries
 from pynori.queries.running import RunningQueries
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.time.clock import Clock
 from pynori.server.base.operations import Operation, Operations
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.changes.feed import ChangeFeed
@@ -35,7 +35,7 @@ from pynori.server.parts.holds import Holds
 from pynori.server.parts.indexes import DatabaseIndexes
 from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
-from pynori.server.parts.shard import DatabaseShard, ShardHost
+from pynori.server.parts.sharding.instance import DatabaseShard, ShardHost
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.tasks.backups.part import DatabaseBackups
 from pynori.server.tasks.etl.part import DatabaseEtl

@@ -29,13 +29,13 @@ from pynori.errors import (
 )
 from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.time.clock import Clock
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
 from pynori.server.databases.record_checks import why_failed
-from pynori.server.parts.shard import ShardHost
+from pynori.server.parts.sharding.instance import ShardHost
 from pynori.server.parts.tenants.part import Tenants
 from pynori.server.process import open_files
 

@@ -11,7 +11,6 @@ from pynori.documents.time_rules import TIME_RULES
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.indexes.settings import check_database_settings
 from pynori.indexes.tables import checked_tables
-from pynori.orchestrator.balancing import checked_balancing
 from pynori.parts.expiration import checked_configuration
 from pynori.parts.revisions import REVISION_FIELDS
 from pynori.parts.schemas import checked_schemas
@@ -29,6 +28,7 @@ from pynori.server.base.bodies import (
     typed,
 )
 from pynori.server.parts.tenants.settings import check_limits
+from pynori.sharding.balancing import checked_balancing
 
 # Fields of a record that switch on what the server would not do: lists of tasks.
 MISSING_TASKS = {

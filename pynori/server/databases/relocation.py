@@ -15,13 +15,13 @@ from typing import Any, NamedTuple
 
 from pynori import limits
 from pynori.cluster.model import database_topology as groups
-from pynori.cluster.model import shard_table, topology
+from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import SHARDED_DATABASE
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes, ask_node
-from pynori.cluster.state.sharded import EMPTIED
+from pynori.cluster.state.sharding import EMPTIED
 from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed, PynoriError
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.removal import for_databases
@@ -89,7 +89,7 @@ def plan_spread(
 
 
 def zones_of(state: ClusterState) -> dict[str, str]:
-    return {node["tag"]: node["zone"] for node in shard_table.members(state.tables["cluster"]).values()}
+    return {node["tag"]: node["zone"] for node in keyvalue.members(state.tables["cluster"]).values()}
 
 
 async def spread(state: ClusterState, databases: Databases, emptied: str, is_dry_run: bool) -> Plan:
@@ -153,7 +153,7 @@ async def replace_node(
         await databases.keys.admit(url)
         if old is not None:
             empty_shards, shard_losses = _check_lost(state, tag, force, await shards_in_doubt(state, tag))
-            moving_shards = shard_table.moving(state.tables["cluster"], empty_shards)
+            moving_shards = keyvalue.moving(state.tables["cluster"], empty_shards)
             losses = list((await nodes.preview_removal(tag, force=force, is_lost=True)).values())
         if is_dry_run:
             held = [name for name, known in _topologies(state).items() if tag in groups.instances(known)]
@@ -212,9 +212,9 @@ async def check_shards_can_move(state: ClusterState, tag: str) -> None:
 def _shards_on(state: ClusterState, node_id: int) -> dict[int, Any]:
     """Return the table's entries of the shards of which a node has a replica."""
     return {
-        int(key.removeprefix(shard_table.SHARD)): entry
+        int(key.removeprefix(keyvalue.SHARD)): entry
         for key, entry in state.tables["cluster"].items()
-        if key.startswith(shard_table.SHARD) and node_id in entry["replicas"]
+        if key.startswith(keyvalue.SHARD) and node_id in entry["replicas"]
     }
 
 

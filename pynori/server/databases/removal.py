@@ -25,10 +25,10 @@ from pynori.errors import (
     RaftConcurrency,
     Unavailable,
 )
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.commands import format_command
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.commands import format_command
+from pynori.runtime.sharding.shard_names import describe_group
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.databases.copy_reports import CopyReports
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.open_databases import OpenDatabases

@@ -6,8 +6,8 @@ from pynori.cluster.model import database_topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.state import ClusterState
 from pynori.errors import DatabaseNotRelevant, OperationFailed, PynoriError
-from pynori.runtime.commands import format_group_command
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.reporting.commands import format_group_command
+from pynori.runtime.sharding.shard_names import describe_group
 from pynori.server.databases.databases import Databases
 
 

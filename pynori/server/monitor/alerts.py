@@ -18,9 +18,9 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import PynoriError
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 

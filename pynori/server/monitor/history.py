@@ -13,9 +13,9 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import PynoriError
-from pynori.runtime import resources
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.metrics import DURATION_BOUNDS_MS, Metrics
+from pynori.runtime.reporting.metrics import DURATION_BOUNDS_MS, Metrics
+from pynori.runtime.system import resources
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.monitor.alerts import Alerts
 from pynori.server.monitor.lag import LagWatch
 from pynori.server.monitor.machine import Durations, disk_durations

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 from pynori.server.monitor.lag import DatabaseLag
 from pynori.server.monitor.service import Monitor
 

@@ -18,9 +18,9 @@ from pynori import limits
 from pynori.errors import PynoriError
 from pynori.indexes.index import Index
 from pynori.replication.outgoing import OutgoingLink
-from pynori.runtime.clock import Clock
-from pynori.runtime.exposition import filled
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting.exposition import filled
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase

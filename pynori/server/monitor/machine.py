@@ -11,8 +11,8 @@ from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily, Met
 from pynori_core.storage import DISK_TIME_BOUNDS_MS, disk_times
 
 from pynori import limits
-from pynori.runtime import resources
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.system import resources
 from pynori.server.base.service import Service
 
 

@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.runtime.clock import Clock
+from pynori.runtime.time.clock import Clock
 from pynori.server.monitor.history import Sample
 
 _HOUR_MS = limits.MONITOR_SAMPLES_KEPT * limits.MONITOR_LOOK_MS

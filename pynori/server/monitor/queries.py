@@ -15,10 +15,10 @@ from prometheus_client.core import CounterMetricFamily, Metric
 
 from pynori import limits
 from pynori.queries.running import RunningQuery
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.problems import Problem, Severity
-from pynori.runtime.ring import Ring
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.threadsafe.ring import Ring
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.databases.open_database import OpenDatabase
 
 Entry = dict[str, Any]

@@ -8,7 +8,7 @@ from datetime import datetime
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.model import shard_table, topology
+from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.sharding import plain_name
 from pynori.config import OPTIONS
 from pynori.errors import Unavailable
@@ -81,10 +81,10 @@ def of_cluster(monitor: Monitor, backups: Backups) -> Facts:
 
 def _shards(monitor: Monitor) -> Facts | None:
     table = monitor.state.tables["cluster"]
-    if not (members := shard_table.members(table)):
+    if not (members := keyvalue.members(table)):
         return None
-    layout = table.get(shard_table.LAYOUT)
-    schedules = [each for each in table.get(shard_table.SCHEDULES, {}).values() if not each["task"].get("Disabled")]
+    layout = table.get(keyvalue.LAYOUT)
+    schedules = [each for each in table.get(keyvalue.SCHEDULES, {}).values() if not each["task"].get("Disabled")]
     is_served = any(member["address"] for member in members.values())
     is_failing = any(each["status"].get("Error") or not is_served for each in schedules)
     return {

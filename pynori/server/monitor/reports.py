@@ -22,9 +22,10 @@ from pynori.cluster.raft.types import Entry, EntryKind
 from pynori.config import OPTIONS, Settings
 from pynori.errors import PynoriError
 from pynori.indexes.index import Index
-from pynori.runtime import log, resources, thread_report
-from pynori.runtime.clock import wire_time
 from pynori.runtime.net.address import without_users
+from pynori.runtime.reporting import log
+from pynori.runtime.system import resources, thread_report
+from pynori.runtime.time.clock import wire_time
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.monitor import alerts, readiness
 from pynori.server.monitor.instance import instance_report, measure_backlogs

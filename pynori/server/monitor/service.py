@@ -18,11 +18,11 @@ from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.config.options import Option
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.metrics import Metrics
-from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.metrics import Metrics
+from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock
 from pynori.security.keys import Key
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -36,7 +36,7 @@ from pynori.server.monitor.traffic import Traffic
 from pynori.server.process import crashes
 
 if TYPE_CHECKING:
-    from pynori.server.kv.service import KvService
+    from pynori.server.keyvalue.service import KvService
 
 _HUGE_ADVICE = "Each change rewrites and replicates the whole document. Split it, or move data into attachments."
 

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from pynori import limits
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.ring import Ring
+from pynori.runtime.reporting import log
+from pynori.runtime.threadsafe.ring import Ring
+from pynori.runtime.time.clock import Clock
 
 Entry = dict[str, Any]
 

@@ -38,8 +38,8 @@ from pynori.errors import (
     with_our_errors,
 )
 from pynori.parts.part import Part
-from pynori.runtime import log
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
 

@@ -11,7 +11,7 @@ from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, State
 from pynori.documents.database import Database
 from pynori.parts.part import Part
-from pynori.runtime.clock import Clock, wire_ticks
+from pynori.runtime.time.clock import Clock, wire_ticks
 
 
 class FirstCopy(Part):

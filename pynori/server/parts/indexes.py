@@ -22,10 +22,10 @@ from pynori.indexes.settings import skipped_settings
 from pynori.indexes.tables import Definition
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.problems import Problem
-from pynori.server.parts.shard_indexes import Attempts, ShardIndexes
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.time.clock import Clock
+from pynori.server.parts.sharding.indexes import Attempts, ShardIndexes
 from pynori.server.process import open_files
 
 EMPTY_REPLACED_S_MAX: Final = 1.0  # the other shards may have much to index

@@ -31,14 +31,14 @@ from pynori.replication.outgoing import INTERNAL, Destination, owner_of
 from pynori.replication.replication import Replication
 from pynori.replication.sides import LocalSide, Side, Standing, remote_side, serve_side
 from pynori.replication.verify import Report, verify
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.commands import format_group_command
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.commands import format_group_command
+from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock
 from pynori.server.parts.cluster_transactions import ClusterTransactions
-from pynori.server.parts.shard_feeds import feeds, move_rate
+from pynori.server.parts.sharding.feeds import feeds, move_rate
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
 

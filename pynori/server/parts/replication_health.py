@@ -8,9 +8,9 @@ from pynori.documents.database import Database
 from pynori.errors import PynoriError
 from pynori.parts.part import Part, Record
 from pynori.replication.replication import Replication
-from pynori.runtime.clock import Clock
-from pynori.runtime.commands import format_group_command
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.commands import format_group_command
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.time.clock import Clock
 
 HAND_OVER_EXPECTED_MS = 60_000  # by then, the command that began a removal has finished it or called it off
 

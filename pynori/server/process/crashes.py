@@ -16,8 +16,8 @@ import msgspec
 from pynori_core.storage import report_crashes
 
 from pynori.config import Settings
-from pynori.runtime import log
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
 
 NEW_FILE = "crash.new"
 KEPT_FILE = "crash.txt"

@@ -18,7 +18,7 @@ import msgspec
 
 import pynori
 from pynori.errors import CannotStart
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
 
 FORMAT = 1
 SHARDS = "Shards"

@@ -13,7 +13,7 @@ from typing import Any
 from pynori import limits
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
-from pynori.runtime import log
+from pynori.runtime.reporting import log
 
 MODES = {"None": "warn", "Operations": "info", "Information": "debug"}
 LEVELS = {

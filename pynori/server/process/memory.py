@@ -23,7 +23,7 @@ from pynori_core.storage import (
 
 from pynori import limits
 from pynori.config import Settings
-from pynori.runtime import resources
+from pynori.runtime.system import resources
 
 
 def budget_bytes(settings: Settings) -> int:

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 from pynori import limits
 from pynori.errors import Overloaded
-from pynori.runtime import resources
 from pynori.runtime.net.connection_budget import count_connections
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.system import resources
 
 
 def needed_by(environments: int, is_encrypted: bool) -> int:

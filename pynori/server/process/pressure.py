@@ -16,9 +16,9 @@ from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 
 from pynori import limits
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 
 UNTOLD = (OSError, ValueError, IndexError)

@@ -16,8 +16,8 @@ import msgspec
 from pynori.documents.database import Database
 from pynori.documents.export.lookups import count_documents
 from pynori.errors import OperationFailed
-from pynori.runtime import log
-from pynori.runtime.rand import SeededRand
+from pynori.runtime.reporting import log
+from pynori.runtime.system.rand import SeededRand
 from pynori.server.databases.databases import Databases
 from pynori.server.sample import words
 

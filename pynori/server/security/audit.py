@@ -22,9 +22,9 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import CannotStart
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.service import Service
 
 FILE_NAME = "audit-%Y-%m-%d.log"

@@ -10,9 +10,9 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori.config import Settings
 from pynori.errors import CannotStart
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.address import Address
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.time.clock import Clock
 from pynori.security.node import NodeTls
 from pynori.server.base.service import Service
 from pynori.server.security.renewal import Renewal

@@ -13,9 +13,9 @@ from pynori_core.storage import Env
 from pynori.cluster.consensus.store import encrypt_kept_copy, encrypt_store
 from pynori.config import Settings
 from pynori.errors import BadRequest, CannotStart, StorageFailed
-from pynori.runtime import log
-from pynori.runtime.cpu_time import output_within
-from pynori.runtime.replacement import REPLACING
+from pynori.runtime.files.replacement import REPLACING
+from pynori.runtime.reporting import log
+from pynori.runtime.system.cpu_time import output_within
 from pynori.security.key_ring import FILES, KEYS, SYSTEM_KEY, KeyRing, has_ring, is_encrypted
 from pynori.security.keys import Key, key_in
 from pynori.security.sodium import install_cipher

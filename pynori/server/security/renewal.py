@@ -19,12 +19,12 @@ from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.channel import Channel, connect
 from pynori.runtime.net.sockets import only_nodes
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock
 from pynori.security.certificates import Certificate
 from pynori.security.contexts import new_context
 from pynori.security.credentials import Credential, read_credential

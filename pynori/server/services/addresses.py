@@ -15,13 +15,13 @@ from pynori.cluster.state.identity import identify
 from pynori.cluster.state.nodes import SEED_OPERATION
 from pynori.cluster.state.questions import answer_with, ask_node, ask_while_connected
 from pynori.errors import CannotStart, InvalidArgument, NodesNotReachable, PynoriError
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.address import with_scheme
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 
 COPY_REPORTED_MS = 300_000  # after the last sign of a copy

@@ -13,12 +13,12 @@ import math
 from pathlib import Path
 
 from pynori import limits
-from pynori.cluster.model import shard_table
+from pynori.cluster.model import keyvalue
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationFailed
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.reporting import log
+from pynori.runtime.time.clock import Clock
 
 CLAIMED = "another cluster counts this node as a member, so it may have lost its data directory"
 _FILE_NAME = "claimed"
@@ -57,7 +57,7 @@ class Claim:
         if self._is_remembered:
             return True
         is_dialled = self._clock.monotonic_ms() - self._dialled_ms < 3 * limits.PEER_RETRY_MS_MAX
-        lacks_keys = self._serves_keys and shard_table.LAYOUT not in state.tables["cluster"]
+        lacks_keys = self._serves_keys and keyvalue.LAYOUT not in state.tables["cluster"]
         return is_dialled and not state.was_removed and (lacks_keys or not state.tables["records"])
 
     @property

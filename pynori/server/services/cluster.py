@@ -13,11 +13,11 @@ from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.errors import Forbidden, PynoriError, lacks_space
-from pynori.runtime import log
-from pynori.runtime.clock_watch import NOT_COMPARED, distance
-from pynori.runtime.commands import format_command
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.commands import format_command
+from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
+from pynori.runtime.time.clock_watch import NOT_COMPARED, distance
 from pynori.server.base.service import Service
 from pynori.server.services.claims import CLAIM_ADVICE, Claim
 

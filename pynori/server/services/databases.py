@@ -13,9 +13,9 @@ from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.replication.outgoing import OutgoingLink
-from pynori.runtime import resources
-from pynori.runtime.exposition import filled
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.exposition import filled
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.system import resources
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase

@@ -31,8 +31,8 @@ from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, lacks_space
-from pynori.runtime import log
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 

@@ -25,10 +25,10 @@ from pynori_core.storage import check_open_files
 from pynori import limits
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError, StorageFailed
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.journal_folders import journal_folder
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.files.journal_folders import journal_folder
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase

@@ -23,8 +23,8 @@ from pynori.documents.kinds import Flag
 from pynori.documents.number_search import existing
 from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
 from pynori.importer.target import DatabaseFacts, Refused, blames_document
-from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling.loop_thread import OnLoop
+from pynori.runtime.time.clock import Clock
 from pynori.server.base.operations import Operation
 
 Result = TypeVar("Result")

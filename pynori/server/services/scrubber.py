@@ -19,10 +19,10 @@ from prometheus_client.metrics_core import Metric
 
 from pynori import limits
 from pynori.errors import DAMAGE_LISTENERS, PynoriError
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.background import background_of
+from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase

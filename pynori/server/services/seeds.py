@@ -15,14 +15,14 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.cluster.model import shard_table, topology
+from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes, answer_with, ask_node
 from pynori.errors import OperationFailed, PynoriError
-from pynori.runtime import log
 from pynori.runtime.net.address import with_scheme
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.service import Service
 
@@ -53,7 +53,7 @@ class Seeds(Service):
 
     def _has_cluster(self) -> bool:
         tables = self._state.tables
-        has_data = bool(tables["records"]) or shard_table.LAYOUT in tables["cluster"]
+        has_data = bool(tables["records"]) or keyvalue.LAYOUT in tables["cluster"]
         return has_data or len(topology.nodes(self._state.topology)) > 1
 
     def is_ready(self) -> bool:

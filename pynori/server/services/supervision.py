@@ -20,9 +20,9 @@ from pynori.cluster.supervision.reports import FAILED, FULL, IDLE, OPEN, OPENING
 from pynori.cluster.supervision.supervisor import Change, Periods, decide, lives_unheard, others_say
 from pynori.config import Settings
 from pynori.errors import InvalidArgument, PynoriError
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase

@@ -14,18 +14,18 @@ from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
-from pynori.orchestrator.balancing import SPLIT_SIZE, Balancing, balancing_of, median_bucket, sampled_buckets
-from pynori.orchestrator.resharding import NotReady, report_of
-from pynori.orchestrator.shards import Shards, together
-from pynori.runtime import log
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.problems import Problem, Severity
-from pynori.runtime.shard_names import describe_group
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.sharding.shard_names import describe_group
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.databases import relocation
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.changes import CANCELLED_AT, ShardChanges
 from pynori.server.sharding.room import estimate_sizes, survey
+from pynori.sharding.balancing import SPLIT_SIZE, Balancing, balancing_of, median_bucket, sampled_buckets
+from pynori.sharding.resharding import NotReady, report_of
+from pynori.sharding.shards import Shards, together
 
 MEDIAN_CALL: Final = "median bucket"
 ROUND_S: Final = 2.0

@@ -13,10 +13,10 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 from pynori.errors import DatabaseClosed, DatabaseLoadFailure, DatabaseNotRelevant, ShardMoved
-from pynori.orchestrator.instance import ShardInstance
 from pynori.runtime.net.calls import Items, Streamed, close_items, decode, encode
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
+from pynori.sharding.instance import ShardInstance
 
 Handler = Callable[..., Any]
 

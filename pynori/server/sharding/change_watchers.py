@@ -18,12 +18,12 @@ from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import DatabaseClosed, DatabaseDisabled, LimitExceeded, PynoriError, Unavailable
-from pynori.orchestrator.shards import Instance, Shards
 from pynori.runtime.net.calls import Items, close_items
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.changes.feed import CACHE_CHANGE, FIRST_WATCH_SECONDS_MAX, Topic, topology_message
 from pynori.server.sharding.change_sessions import WATCH, WATCH_OPERATIONS, Position, Report
 from pynori.server.sharding.commands import Commands
+from pynori.sharding.shards import Instance, Shards
 
 LOOK_S: Final = 0.5  # between two looks at the map, while the client watches operations or the topology
 _OPERATIONS: Final = ("operation", "operations")

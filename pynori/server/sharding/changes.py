@@ -23,12 +23,12 @@ from pynori.errors import (
     NotSupportedInSharding,
     OperationFailed,
 )
-from pynori.orchestrator.shards import Network
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.rand import Rand, base64_id
+from pynori.runtime.system.rand import Rand, base64_id
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.databases.databases import CreatedDatabase, Databases
 from pynori.server.sharding.definitions import check_loads, check_shardable
 from pynori.server.sharding.room import NewShard, Room, estimate_sizes, survey
+from pynori.sharding.shards import Network
 
 CANCELLED_AT: Final = "MoveCancelledAt"  # in `ShardedDatabase`; the balancer then pauses
 

@@ -1,4 +1,4 @@
-"""A server's part in a cut (`orchestrator/cuts.py`): as one of the shards, and as the node that asks for it."""
+"""A server's part in a cut (`sharding/cuts.py`): as one of the shards, and as the node that asks for it."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from typing import Any, Final, TypeVar
 
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationFailed, ShardMoved, ShardUnavailable
-from pynori.orchestrator.cuts import HOLD_S_MAX
-from pynori.orchestrator.instance import ShardInstance
 from pynori.runtime.net.calls import Items
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.sharding.cuts import HOLD_S_MAX
+from pynori.sharding.instance import ShardInstance
 
 Result = TypeVar("Result")
 

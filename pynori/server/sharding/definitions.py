@@ -14,7 +14,7 @@ from pynori.indexes.extension_feeder import ExtensionFeeder, owner_of
 from pynori.indexes.index import Index
 from pynori.indexes.shard_loads import RULE, first_stray
 from pynori.server.databases.databases import Databases
-from pynori.server.tasks.in_shards import task_refusals
+from pynori.server.tasks.sharding import task_refusals
 
 INDEX_WAIT_S: Final = 15.0  # for an index that loads documents, before a conversion
 

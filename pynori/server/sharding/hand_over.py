@@ -15,12 +15,12 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import DatabaseClosed, DiskFull, OperationFailed, PynoriError, WrongShard, with_our_errors
 from pynori.indexes.shard_loads import RULE
-from pynori.orchestrator.catch_up import STEP_S
-from pynori.orchestrator.resharding import Report
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.parts.shard_feeds import feeds, successors
+from pynori.server.parts.sharding.feeds import feeds, successors
 from pynori.server.parts.tenants.size import pages_bytes
 from pynori.server.sharding.renewals import fetch_lost_expiries
+from pynori.sharding.catch_up import STEP_S
+from pynori.sharding.resharding import Report
 
 HEADS_PER_STEP = 2_000
 LOOK_S = 0.005

@@ -11,8 +11,8 @@ from pynori.cluster.model import sharding, topology
 from pynori.cluster.model.records import check_name
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationFailed, Unavailable
-from pynori.orchestrator.shards import Instance, Network, together
 from pynori.server.databases.databases import Databases
+from pynori.sharding.shards import Instance, Network, together
 
 CALL: Final = "has folder"
 

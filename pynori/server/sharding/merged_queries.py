@@ -29,8 +29,6 @@ from pynori.indexes.group_parts import Part, auto_parts
 from pynori.indexes.index import Index
 from pynori.indexes.progress import check_shards
 from pynori.indexes.tables import Definition, definition_from_json
-from pynori.orchestrator.queries.members import call_for_series, included_extensions
-from pynori.orchestrator.shards import Instance, Shards, together
 from pynori.queries.json_text import encode
 from pynori.queries.match.found import Found
 from pynori.queries.match.index_source import OpenIndex
@@ -43,17 +41,19 @@ from pynori.queries.results.by_terms import Answers, Finished, finished_rows
 from pynori.queries.results.execution import Execution
 from pynori.queries.results.extensions import WantedExtensions
 from pynori.queries.service import WHOLE_QUERY, PlannedQuery, Stages, reads_cluster_state
-from pynori.queries.sharded.totals import ROUNDS_MAX, Shares, add_up, needed_names
+from pynori.queries.sharding.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.threads import leave_the_loop
 from pynori.queries.timings import span, timings_of
 from pynori.queries.values import CompareExchange, Values
 from pynori.rql.ast import Parameter, walk
-from pynori.runtime.cache import LruCache
 from pynori.runtime.net.calls import Items, close_items
 from pynori.runtime.scheduling import jobs
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.threadsafe.cache import LruCache
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.partial_results import CALL, Host, Question, Source, plan_of
+from pynori.sharding.queries.members import call_for_series, included_extensions
+from pynori.sharding.shards import Instance, Shards, together
 
 if TYPE_CHECKING:
     from pynori.queries.results.series_query import SeriesResult

@@ -20,10 +20,10 @@ from pynori.errors import (
     PynoriError,
     ShardMoved,
 )
-from pynori.orchestrator.shards import Instance
 from pynori.runtime.net.calls import Items, Peer
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import only_nodes
+from pynori.sharding.shards import Instance
 
 OPERATION: Final = "sharding"  # "shards" is the channel of the key-value service
 VERSION: Final = 1

@@ -29,14 +29,14 @@ from pynori.queries.request import QueryRequest
 from pynori.queries.results import tallies
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.service import parsed
-from pynori.queries.sharded.facts import AskingQuery, has_strings, ranges_in, time_ranges
-from pynori.queries.sharded.totals import Shares, Totals
+from pynori.queries.sharding.facts import AskingQuery, has_strings, ranges_in, time_ranges
+from pynori.queries.sharding.totals import Shares, Totals
 from pynori.queries.threads import QueryThreads
 from pynori.queries.values import Values
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.calls import Streamed, encode
 from pynori.runtime.scheduling import gil, jobs
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.time.clock import Clock
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 

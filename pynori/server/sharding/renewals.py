@@ -19,9 +19,9 @@ from pynori.documents.database import Database
 from pynori.documents.export.frames import add_items, frame_item
 from pynori.documents.kinds import Kind
 from pynori.errors import with_our_errors
-from pynori.orchestrator.shards import Instance, Shards
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sharding.orphans import KINDS
+from pynori.sharding.shards import Instance, Shards
 
 CALL: Final = "lost expiries"
 EXPIRED: Final = 1  # the flag of an extension's deletion that an expiry has made

@@ -2,7 +2,7 @@
 
 Each node says how many bytes copies may still take there (`DiskSpace.spare_bytes`). That leaves the databases room for
 their own writes. Every resharding and every automatic move is planned against these numbers. A plan rests on
-estimates, so the instance that receives a copy checks the same number for each batch (`orchestrator/copy_guard.py`).
+estimates, so the instance that receives a copy checks the same number for each batch (`sharding/copy_guard.py`).
 """
 
 from __future__ import annotations
@@ -20,11 +20,11 @@ from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import Buckets, Shard
 from pynori.errors import OperationFailed, PynoriError
 from pynori.limits import MIB
-from pynori.orchestrator.bucket_sizes import measure_buckets
-from pynori.orchestrator.shards import Instance, Network, together
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.tenants.size import pages_bytes
+from pynori.sharding.bucket_sizes import measure_buckets
+from pynori.sharding.shards import Instance, Network, together
 
 CALL: Final = "has room"
 SIZE_CALL: Final = "shard size"

@@ -16,20 +16,16 @@ from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import ShardMap, State
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
-from pynori.orchestrator import catch_up
-from pynori.orchestrator.copy_guard import CopySpace
-from pynori.orchestrator.resharding import Resharding
-from pynori.orchestrator.shards import Shards
-from pynori.queries.sharded.quick import QuickParts
-from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.problems import Problem
-from pynori.runtime.rand import Rand
+from pynori.queries.sharding.quick import QuickParts
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.system.rand import Rand
+from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.base.operations import Operations
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.parts.shard import ShardHost
+from pynori.server.parts.sharding.instance import ShardHost
 from pynori.server.sharding import (
     balancer,
     hand_over,
@@ -43,6 +39,10 @@ from pynori.server.sharding import (
 from pynori.server.sharding.calls import Needs, ShardCalls
 from pynori.server.sharding.changes import ShardChanges
 from pynori.server.sharding.network import RELAY_CALL, ShardNetwork
+from pynori.sharding import catch_up
+from pynori.sharding.copy_guard import CopySpace
+from pynori.sharding.resharding import Resharding
+from pynori.sharding.shards import Shards
 
 LOOK_S: Final = 0.25
 # For which a retired instance stays at least. Clients may still ask it for the outcome of a write.

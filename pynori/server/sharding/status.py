@@ -9,7 +9,8 @@ from typing import Any, Final
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
-from pynori.orchestrator.resharding import (
+from pynori.server.sharding.changes import Plan, shown_topology
+from pynori.sharding.resharding import (
     CannotFinish,
     NotReady,
     Report,
@@ -19,8 +20,7 @@ from pynori.orchestrator.resharding import (
     report_of,
     targets_of,
 )
-from pynori.orchestrator.shards import Shards
-from pynori.server.sharding.changes import Plan, shown_topology
+from pynori.sharding.shards import Shards
 
 REPORT_S_MAX: Final = 3.0
 

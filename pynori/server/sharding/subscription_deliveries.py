@@ -15,9 +15,9 @@ from typing import Final, NamedTuple
 from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError, SubscriptionInUse
-from pynori.orchestrator.shards import Instance, Network, together
 from pynori.runtime.net.calls import Items
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
+from pynori.sharding.shards import Instance, Network, together
 from pynori.subscriptions.feed import Strategy, Worker
 
 CALL: Final = "finish outdated batches"

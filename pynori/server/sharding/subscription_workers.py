@@ -27,13 +27,13 @@ from pynori.errors import (
     ShardUnavailable,
     Unavailable,
 )
-from pynori.orchestrator.shards import Instance, Shards
-from pynori.runtime.clock import Clock
 from pynori.runtime.net.calls import close_items
+from pynori.runtime.time.clock import Clock
 from pynori.server.sharding import subscription_sessions as sessions
 from pynori.server.sharding.commands import Commands
 from pynori.server.sharding.subscription_deliveries import Deliveries
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
+from pynori.sharding.shards import Instance, Shards
 from pynori.subscriptions.batches import Batch
 from pynori.subscriptions.definitions import Entry, missing_subscription
 from pynori.subscriptions.feed import Worker

@@ -21,9 +21,9 @@ from pynori.cluster.model.records import values_id
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError
 from pynori.etl.folders import Folders
-from pynori.runtime import log
-from pynori.runtime.commands import format_command
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.commands import format_command
+from pynori.runtime.reporting.problems import Problem
 from pynori.server.base.service import Service
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from pynori.errors import InvalidArgument
 from pynori.parts.runner import Task
 from pynori.replication.outgoing import Destination
 from pynori.replication.replication import Replication
-from pynori.runtime.durations import timespan_text
+from pynori.runtime.time.durations import timespan_text
 from pynori.server.base.bodies import duration_ms
 
 LIST_NAME = "ExternalReplications"  # the field of a record that holds the tasks

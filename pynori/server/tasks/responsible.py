@@ -14,7 +14,7 @@ from pynori.cluster.model.sharding import Shard, State, is_shard, state_of
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, StoredDocument
 from pynori.parts.runner import Host, Task
-from pynori.runtime.clock import Clock
+from pynori.runtime.time.clock import Clock
 
 __all__ = ["ClusterHost", "all_tasks", "responsible_node"]
 

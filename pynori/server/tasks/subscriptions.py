@@ -13,8 +13,8 @@ from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import InvalidArgument, NodesNotReachable, NotSupportedInSharding
-from pynori.orchestrator.shards import Network, Shards
 from pynori.server.tasks.responsible import runs_tasks
+from pynori.sharding.shards import Network, Shards
 from pynori.subscriptions.definitions import BEGINNING, CONSUMERS, NOW, Entry, Store, settings_in
 
 LEVEL = 3

@@ -28,7 +28,7 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.services.imports import LoopCalls
 from pynori.server.transfer.dump_record import RecordImport, dumped_record
-from pynori.server.transfer.shard_dumps import JoinedSections
+from pynori.server.transfer.sharding.dumps import JoinedSections
 
 
 async def import_dump(

@@ -27,8 +27,8 @@ from pynori.cluster.model.compare_exchange import read_stored
 from pynori.cluster.model.records import Record, check_name, group_id
 from pynori.cluster.state.backed_up_records import fill_reservation, reservation
 from pynori.errors import AlreadyExists, DiskFull, OperationCanceled, PynoriError, from_engine
-from pynori.runtime import log
-from pynori.runtime.clock import wire_time
+from pynori.runtime.reporting import log
+from pynori.runtime.time.clock import wire_time
 from pynori.security.keys import Key
 from pynori.server.base.operations import Operation
 from pynori.server.databases.ongoing import check_versions
@@ -36,7 +36,7 @@ from pynori.server.server import Server
 from pynori.server.tasks.backups.definition import RESTORED_AT, RESTORED_FROM
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.server.transfer.restored_tasks import Original, RestoredTask, tasks_in
-from pynori.server.transfer.shard_restores import ShardRestore, verify_parts
+from pynori.server.transfer.sharding.restores import ShardRestore, verify_parts
 
 
 class Restore:

@@ -15,7 +15,7 @@ from pynori.cluster.model import topology
 from pynori.cluster.model.compare_exchange import VALUES
 from pynori.documents.extension_check import check_attachments
 from pynori.drill.exchange_history import violations
-from pynori.runtime.problems import Severity
+from pynori.runtime.reporting.problems import Severity
 from pynori.server.databases.open_database import OpenDatabase
 from tests.core.carrying import values_of
 from tests.robustness.simulation.clients import CARRIER, TRANSACTED, seen_in

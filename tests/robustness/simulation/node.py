@@ -17,7 +17,7 @@ from pynori.config import Settings
 from pynori.errors import PynoriError
 from pynori.http.connection.listener import Listener, ListenerLimits, listen
 from pynori.runtime.net.address import Address
-from pynori.runtime.rand import SeededRand
+from pynori.runtime.system.rand import SeededRand
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from tests.robustness.simulation.loop import NodeLoop, Time

@@ -23,14 +23,14 @@ from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.sharding import SHARD, ShardMap, State
 from pynori.documents.kinds import Kind
-from pynori.orchestrator import commit
-from pynori.orchestrator.balancing import SPLIT_SIZE
-from pynori.orchestrator.instance import FENCE_S_MAX
-from pynori.orchestrator.intents import Intents
-from pynori.orchestrator.resharding import Resharding
-from pynori.orchestrator.standby import Copies
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
+from pynori.sharding import commit
+from pynori.sharding.balancing import SPLIT_SIZE
+from pynori.sharding.instance import FENCE_S_MAX
+from pynori.sharding.intents import Intents
+from pynori.sharding.resharding import Resharding
+from pynori.sharding.standby import Copies
 from tests.robustness.simulation import judge, soak, world
 from tests.robustness.simulation.node import Node
 from tests.robustness.simulation.plan import Plan

@@ -5,7 +5,7 @@ from unittest import mock
 
 import pytest
 
-from pynori.orchestrator.commit import Coordinator
+from pynori.sharding.commit import Coordinator
 from tests.robustness.simulation.requests import SimulatedDb, advance_until, simulated_cluster
 from tests.robustness.simulation.test_standby import before_the_decision, create, remove
 from tests.sharding.databases import Refused, put

@@ -6,9 +6,9 @@ import pytest
 
 from pynori import limits
 from pynori.errors import OperationFailed
-from pynori.orchestrator.departures import Departures
-from pynori.orchestrator.resharding import Resharding
-from pynori.runtime import log
+from pynori.runtime.reporting import log
+from pynori.sharding.departures import Departures
+from pynori.sharding.resharding import Resharding
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
 from tests.robustness.simulation.test_catch_up import slow_links
 from tests.robustness.simulation.test_standby import create

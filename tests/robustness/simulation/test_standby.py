@@ -7,10 +7,10 @@ from unittest import mock
 
 import pytest
 
-from pynori.orchestrator import held_parts
-from pynori.orchestrator.commit import Coordinator
-from pynori.orchestrator.resharding import NEARLY_CURRENT_ETAGS, Resharding
 from pynori.replication.outgoing import OutgoingLink
+from pynori.sharding import held_parts
+from pynori.sharding.commit import Coordinator
+from pynori.sharding.resharding import NEARLY_CURRENT_ETAGS, Resharding
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
 from tests.sharding.databases import Refused, put
 

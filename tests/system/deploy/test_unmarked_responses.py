@@ -14,7 +14,7 @@ import pynori
 from pynori import errors
 from pynori.cli import exit_codes
 from pynori.cli.main import cli
-from pynori.runtime.zstd import zstd
+from pynori.runtime.files.zstd import zstd
 from pynori.security.keys import key_in
 from pynori.security.sealed import SealedWriter
 from tests.ports import free_port

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from prometheus_client.core import GaugeMetricFamily
 
-from pynori.http.grpc.listener import listen_for_rpc
+from pynori.http.keyvalue.listener import listen_for_rpc
 from pynori.runtime.net.address import Address
 from pynori.server.process import pressure
 from pynori.server.process.memory import MemoryBudget

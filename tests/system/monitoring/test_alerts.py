@@ -15,9 +15,9 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
-from pynori.runtime import resources
-from pynori.runtime.clock import ManualClock
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.system import resources
+from pynori.runtime.time.clock import ManualClock
 from pynori.security.keys import Key
 from pynori.security.sodium import install_cipher
 from pynori.server import server as server_module

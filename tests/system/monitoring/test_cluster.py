@@ -125,7 +125,7 @@ def test_a_scrape_is_what_the_library_would_write():
     from prometheus_client import generate_latest
     from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
 
-    from pynori.runtime.exposition import exposition
+    from pynori.runtime.reporting.exposition import exposition
 
     odd = CounterMetricFamily("odd", 'A "help" with \\ and\nlines.', labels=["b", "a"])
     for value in (0, True, 1.5, 2**40, float("inf"), -3):

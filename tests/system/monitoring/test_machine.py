@@ -11,9 +11,10 @@ import pytest
 
 from pynori import limits
 from pynori.http.handlers import debug_package
-from pynori.runtime import log, machine
-from pynori.runtime.clock import ManualClock
-from pynori.runtime.ring import Ring
+from pynori.runtime.reporting import log
+from pynori.runtime.system import machine
+from pynori.runtime.threadsafe.ring import Ring
+from pynori.runtime.time.clock import ManualClock
 from pynori.server.monitor.traffic import Traffic
 from tests.robustness.faults.tools import build_shim, served
 from tests.system.monitoring.conftest import command
@@ -21,7 +22,7 @@ from tests.waiting import wait_until
 
 HANGS = """
 import ctypes, os, pathlib, sys
-from pynori.runtime import thread_report
+from pynori.runtime.system import thread_report
 from pynori.server.process.data_directory import DataDirectory
 def deadlock():
     mutex = ctypes.create_string_buffer(128)

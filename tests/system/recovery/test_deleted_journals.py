@@ -13,11 +13,11 @@ from pynori_core.storage import check_open_files
 import pynori
 from pynori import limits
 from pynori.errors import StorageFailed
-from pynori.runtime.journal_folders import journal_folder, move_journals
+from pynori.runtime.files.journal_folders import journal_folder, move_journals
 from pynori.server import health
 from pynori.server.services import file_watch
 from tests.backup.test_tasks import ask
-from tests.system.kv_service import in_process
+from tests.system.keyvalue import in_process
 from tests.system.recovery.test_slips import keys_of_problems
 from tests.system.recovery.test_together import DB, create, stored
 from tests.waiting import until, wait_until

@@ -12,8 +12,8 @@ from click.testing import CliRunner
 
 import pynori.kv
 from pynori.cli.main import cli
+from pynori.cluster.model.keyvalue import is_stranded
 from pynori.cluster.model.records import group_id
-from pynori.cluster.model.shard_table import is_stranded
 from pynori.config import Settings
 from pynori.errors import Forbidden, HistoryGone
 from pynori.kv.values import shard_of
@@ -21,7 +21,7 @@ from pynori.replication.outgoing import INTERNAL
 from pynori.server.server import Server
 from tests.ports import free_port
 from tests.system.e2e.test_manual import page, perform
-from tests.system.kv_service.nodes import KeyValueScenario
+from tests.system.keyvalue.nodes import KeyValueScenario
 from tests.system.recovery.pages import follow
 from tests.system.scenarios.scenario import Refused
 from tests.waiting import wait_until

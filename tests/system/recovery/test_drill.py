@@ -49,7 +49,7 @@ def test_a_disk_that_loses_writes_fails_the_drill(tmp_path: Path, monkeypatch) -
 
 PLANT = """
 from tests.planting import plant
-from tests.system.kv_service.mutants import MUTANTS
+from tests.system.keyvalue.mutants import MUTANTS
 plant(MUTANTS["the last waiter gets the lock"])
 """
 

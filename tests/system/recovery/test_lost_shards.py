@@ -11,10 +11,10 @@ from click.testing import CliRunner
 import pynori.kv
 from pynori.cli.main import cli
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
-from pynori.cluster.model.shard_terms import SHORT_GAP, term_after
+from pynori.cluster.model.keyvalue_terms import SHORT_GAP, term_after
 from pynori.errors import HistoryGone, NoLeader, RequestTimeout, Unavailable
 from pynori.server import health
-from tests.system.kv_service.in_process import KEYS, outcome_of, run, settled
+from tests.system.keyvalue.in_process import KEYS, outcome_of, run, settled
 from tests.system.recovery.test_together import command
 from tests.system.scenarios.scenario import Refused
 from tests.waiting import until

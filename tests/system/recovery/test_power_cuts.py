@@ -15,13 +15,13 @@ from pynori import limits
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
 from pynori.cluster.state import cluster_state, folder_marks
 from pynori.cluster.state.high_water import HighWater
-from pynori.runtime.problems import Severity
+from pynori.runtime.reporting.problems import Severity
 from pynori.server import health
 from pynori.server.databases import old_copies
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_old_copies import are_equal, roll_back, take_copy, told
-from tests.system.kv_service import in_process
+from tests.system.keyvalue import in_process
 from tests.system.recovery.test_identity import with_a_document
 from tests.system.recovery.test_slips import keys_of_problems
 from tests.system.recovery.test_together import DB, command, stored

@@ -12,12 +12,12 @@ import pytest
 from pynori import limits
 from pynori.cluster.consensus.store import Store
 from pynori.errors import PynoriError, StorageFailed
-from pynori.runtime import log_output
+from pynori.runtime.reporting import log_output
 from pynori.server import health
 from pynori.server.services import file_watch
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
-from tests.system.kv_service import in_process
+from tests.system.keyvalue import in_process
 from tests.system.recovery.test_slips import keys_of_problems, write_apart
 from tests.system.recovery.test_together import DB, command, create, stored
 from tests.waiting import until, wait_until

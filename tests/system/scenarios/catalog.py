@@ -13,7 +13,7 @@ from tests.system.scenarios import (
     conflicts,
     external_replication,
     growing_cluster,
-    key_value,
+    keyvalue,
     node_loss,
     task_failover,
 )
@@ -36,11 +36,11 @@ SCRIPTS: dict[str, Callable[[Scenario], None]] = {
     "promotion": external_replication.promote_and_rehabilitate,
     "task-failover": task_failover.fail_over_tasks,
     "backup-checklist": task_failover.check_backup_checklist,
-    "key-value-node": key_value.serve_on_one_node,
-    "key-value-cluster": key_value.serve_on_a_cluster,
+    "key-value-node": keyvalue.serve_on_one_node,
+    "key-value-cluster": keyvalue.serve_on_a_cluster,
 }
 # These scripts need nodes with the key-value service. All others get a plain `Scenario`.
-SCENARIO_FACTORIES = {"key-value-node": key_value.QuickStart, "key-value-cluster": key_value.with_relays}
+SCENARIO_FACTORIES = {"key-value-node": keyvalue.QuickStart, "key-value-cluster": keyvalue.with_relays}
 
 
 def run_scenario(name: str, quiet: bool = False) -> Scenario:

@@ -3,7 +3,7 @@
 No request of RavenDB's client or of `pynori.open` may fail, cluster-wide or not, and every acknowledged write must be
 on every node in the end. So must every acknowledged key; an ETL task and a subscription of the release must deliver
 every write. Instances are removed between nodes of both versions, without a command that would stop an old one.
-`key_value.py` has the checks of locks, scans, watches, namespaces and snapshots across the versions.
+`keyvalue.py` has the checks of locks, scans, watches, namespaces and snapshots across the versions.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ import pynori
 from pynori.rpc import methods
 from pynori.rpc.messages import PutRequest
 from pynori.rpc.status import RpcError
-from tests.system.kv_service.nodes import KeyValueScenario
+from tests.system.keyvalue.nodes import KeyValueScenario
 from tests.system.scenarios.scenario import ROOT, Refused, Scenario
-from tests.system.upgrade.key_value import KeyValueChecks
+from tests.system.upgrade.keyvalue import KeyValueChecks
 
 RELEASE_COMMITS = {"0.2.0": "7c15a76f", "0.3.0": "24e050f1"}  # by version
 LAST_RELEASE = "0.3.0"

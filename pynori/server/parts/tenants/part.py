@@ -20,12 +20,12 @@ from pynori.documents.patch import patch_realm
 from pynori.indexes.indexes import Indexes
 from pynori.limits import LIMIT_HINT_MS, LIMIT_SIZE_WARN_PERCENT, LIMIT_WATCH_MS, MIB
 from pynori.parts.part import Part
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.background import BY_DATABASE_ID, Background
 from pynori.runtime.scheduling.gates import Gate, Gates
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock
 from pynori.server.parts.tenants.settings import Limit, Limits, default_limits, limits_of
 from pynori.server.parts.tenants.size import ValuesSize, used_bytes
 

@@ -17,7 +17,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.indexes.index import Index
 from pynori.limits import LIMIT_VALUES_STEP, LIMIT_VALUES_STEP_SIZE_BYTES
-from pynori.runtime.journal_folders import journal_folder
+from pynori.runtime.files.journal_folders import journal_folder
 
 JOURNAL_SHARE = 4
 PAGE_SIZE_BYTES = 8192  # ext/FORMAT.md

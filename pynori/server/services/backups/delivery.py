@@ -16,8 +16,8 @@ from pynori.backup.retention import yield_to_original
 from pynori.backup.source import Source
 from pynori.backup.writing import Backup
 from pynori.errors import Corrupt, InvalidArgument, PynoriError
-from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling import jobs
+from pynori.runtime.time.clock import Clock
 from pynori.server.tasks.backups.definition import Configuration
 from pynori.server.tasks.backups.status import Made
 

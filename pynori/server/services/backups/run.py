@@ -17,19 +17,19 @@ from pynori.cluster.model.records import values_id
 from pynori.cluster.model.sharding import ORIGINAL, plain_name
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationCanceled, PynoriError, StorageFailed
-from pynori.orchestrator.shards import Network, Shards
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.time.clock import Clock
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.services.backups.delivery import Delivery
-from pynori.server.services.backups.sharded import ShardedDelivery, ShardedSource
+from pynori.server.services.backups.sharding.whole import ShardedDelivery, ShardedSource
 from pynori.server.services.backups.source import doubt_about, source_of
 from pynori.server.tasks.backups import shapes
 from pynori.server.tasks.backups.definition import Configuration, Places, Plan
 from pynori.server.tasks.backups.status import DestinationStatus, Made, Progress, Statuses, status_key
 from pynori.server.tasks.statuses import TaskKey
+from pynori.sharding.shards import Network, Shards
 
 T = TypeVar("T")
 

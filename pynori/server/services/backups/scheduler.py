@@ -27,15 +27,15 @@ from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import OperationFailed
 from pynori.parts.runner import Host, Task, TaskRunner
-from pynori.runtime import log
-from pynori.runtime.clock import Clock
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
-from pynori.server.services.backups import shard_part
 from pynori.server.services.backups.run import Node, Run, note_failure
+from pynori.server.services.backups.sharding import part as shard_part
 from pynori.server.sharding.service import ShardingService
 from pynori.server.tasks.backups import shapes
 from pynori.server.tasks.backups.definition import Configuration, Places, Plan, plan_of

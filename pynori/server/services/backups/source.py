@@ -18,7 +18,7 @@ from pynori.cluster.model.compare_exchange import VALUES
 from pynori.cluster.model.records import values_id
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
-from pynori.runtime.clock import Clock, SystemClock
+from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.server.databases.open_database import OpenDatabase
 
 

@@ -19,8 +19,8 @@ from pynori.cluster.commands.backups import ORIGIN
 from pynori.cluster.model.records import is_encrypted
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
-from pynori.runtime.durations import timespan_text
-from pynori.runtime.extras import require_extra
+from pynori.runtime.system.extras import require_extra
+from pynori.runtime.time.durations import timespan_text
 from pynori.security.keys import Key
 from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, duration_ms, not_supported, typed
 

@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 from typing import Any
 
 from pynori.backup.schedule import Due
-from pynori.runtime.clock import wire_time
-from pynori.runtime.durations import timespan_text
+from pynori.runtime.time.clock import wire_time
+from pynori.runtime.time.durations import timespan_text
 from pynori.server.tasks.backups.definition import LOCAL, S3
 from pynori.server.tasks.backups.status import DestinationStatus, Made, Progress, Status
 

@@ -23,8 +23,8 @@ from pynori.documents.database import Database
 from pynori.documents.neighbours import ForeignDocument, as_read
 from pynori.errors import Unavailable, with_our_errors
 from pynori.js.bridge import QUESTION
-from pynori.orchestrator.instance import ShardInstance
-from pynori.orchestrator.shards import Instance, together
+from pynori.sharding.instance import ShardInstance
+from pynori.sharding.shards import Instance, together
 from pynori.sql.postgresql import Interrupted
 
 READ: Final = "cdc read"  # a call that runs one of _READS of an instance's `Holdings`

@@ -30,8 +30,8 @@ from pynori.etl.definitions import Definition
 from pynori.etl.folders import Folders
 from pynori.parts.fields import TEXT, typed
 from pynori.parts.runner import Task
-from pynori.runtime.clock import wire_time
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.time.clock import wire_time
 from pynori.server.tasks.cdc_slots import alterations_of, registered_slots, slot_key, with_alterations
 from pynori.server.tasks.etl.cdc_shards import ShardedHoldings, holdings_of
 from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, Site

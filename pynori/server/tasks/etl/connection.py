@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 from pynori.errors import OperationCanceled
 from pynori.etl.script import Entry, Failed
 from pynori.etl.targets.base import Target
-from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.time.clock import Clock
 
 Result = TypeVar("Result")
 

@@ -16,7 +16,7 @@ from pynori_core.documents import key_of
 
 from pynori.errors import ConcurrencyError, DocumentConflict, PynoriError
 from pynori.etl.source import Change, Extension, Position
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.server.tasks.etl.pipeline import Pipeline
 
 DELETIONS_AT_ONCE: Final = 32

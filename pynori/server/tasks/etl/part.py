@@ -8,7 +8,7 @@ from pynori import limits
 from pynori.cluster.model.records import Record
 from pynori.parts.part import Part
 from pynori.parts.runner import Task, TaskRunner
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
 from pynori.server.base.operations import Operation
 from pynori.server.tasks.etl.kinds import etl_tasks
 from pynori.server.tasks.etl.pipeline import Pipeline, Site

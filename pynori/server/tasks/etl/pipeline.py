@@ -24,8 +24,8 @@ from pynori.documents.database import Database
 from pynori.errors import Unavailable
 from pynori.etl.folders import Folders
 from pynori.parts.runner import Task
-from pynori.runtime.clock import Clock
-from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.time.clock import Clock
 from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
 

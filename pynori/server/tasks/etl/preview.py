@@ -14,7 +14,7 @@ from pynori.etl.script import TRANSFORMATION
 from pynori.etl.source import Change, Source
 from pynori.etl.targets.base import Refused, Setting, Target
 from pynori.etl.targets.classes import TARGETS
-from pynori.runtime.clock import wire_time
+from pynori.runtime.time.clock import wire_time
 from pynori.server.tasks.etl.pipeline import Site
 
 # By `EtlType`, the field of the response that lists what would be written. Clients expect it even if it is empty.

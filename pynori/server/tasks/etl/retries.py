@@ -9,7 +9,7 @@ from typing import Final
 from pynori_core.documents import key_of
 
 from pynori import limits
-from pynori.runtime.clock import Clock
+from pynori.runtime.time.clock import Clock
 from pynori.server.tasks.etl.pipeline import Failure
 
 RETRY_PAUSE_MS_MIN: Final = 250

@@ -21,7 +21,7 @@ from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Backlog, Position, Source
 from pynori.etl.targets.base import Neighbour, Setting, Target
 from pynori.etl.targets.sql import SqlTarget
-from pynori.runtime.problems import Problem
+from pynori.runtime.reporting.problems import Problem
 from pynori.server.tasks.etl.outbox import Outbox
 from pynori.server.tasks.etl.pipeline import Pipeline, Progress, Site
 from pynori.server.tasks.etl.run import Run

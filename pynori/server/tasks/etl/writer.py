@@ -18,9 +18,9 @@ from pynori.errors import OperationCanceled
 from pynori.etl.script import Entry, Failed
 from pynori.etl.source import Extension
 from pynori.etl.targets.base import Target
-from pynori.runtime import log
-from pynori.runtime.clock import wire_time
+from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.time.clock import wire_time
 from pynori.server.tasks.etl.batch import Batch
 from pynori.server.tasks.etl.connection import TargetConnection
 from pynori.server.tasks.etl.outbox import Outbox

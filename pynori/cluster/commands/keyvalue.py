@@ -1,0 +1,209 @@
+"""Commands of the key-value service: its nodes, the first use of shards, plans, moves and snapshot schedules.
+
+A shard is founded here, once, so that two nodes never give it different first members. It moves in numbered steps:
+`move` sets a goal, the shard's leader brings its Raft group there, and `moved` records that. Until then every node
+that the steps have named stays among the holders, because it may still be a voter.
+
+Commands that many nodes send at once skip what is outdated instead of failing.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.commands import levels
+from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model import topology
+from pynori.cluster.model.keyvalue import (
+    ALIVE,
+    FORMAT,
+    LAYOUT,
+    LEAST_TERM,
+    NODES,
+    PLAN,
+    SCHEDULES,
+    Value,
+    is_stranded,
+    members,
+    planned,
+    shard_key,
+    zones_of,
+)
+from pynori.errors import InvalidArgument, LimitExceeded, OperationFailed, RaftConcurrency
+
+
+def register(view: View, fields: Fields, index: int) -> None:
+    """A node tells its settings. fields: id, name, address ("": it no longer runs the service), zone."""
+    nodes = _members(view)
+    if fields["name"] and any(each["name"] == fields["name"] for id, each in nodes.items() if id != fields["id"]):
+        raise OperationFailed(f"another node of the cluster has the name '{fields['name']}' (NodeId)")
+    known = nodes.get(fields["id"], {"state": ALIVE, "leaving": False})
+    nodes[fields["id"]] = known | {name: fields[name] for name in ("name", "address", "zone")}
+    _put_members(view, nodes, index)
+
+
+def set_states(view: View, fields: Fields, index: int) -> None:
+    """fields: states, a list of [raft id, state]; term, in which the proposer led the cluster."""
+    _check_term(view, fields)
+    nodes = _members(view)
+    for node_id, state in fields["states"]:
+        if node_id in nodes:
+            nodes[node_id]["state"] = state
+    _put_members(view, nodes, index)
+
+
+def leave(view: View, fields: Fields, index: int) -> None:
+    """A node is to be drained and removed, or is to stay after all. fields: id, leaving."""
+    nodes = _members(view)
+    if fields["id"] not in nodes:
+        return
+    nodes[fields["id"]]["leaving"] = fields["leaving"]
+    if view.get("cluster", LAYOUT) is not None and all(each["leaving"] for each in nodes.values()):
+        raise OperationFailed("no other node runs the key-value service, so the shards of this one cannot move")
+    _put_members(view, nodes, index)
+
+
+def start(view: View, fields: Fields, index: int) -> None:
+    """Found shards where the plan has them. fields: shards; layout and plan, which count only at the first use."""
+    if view.get("cluster", LAYOUT) is None:
+        view.put("cluster", LAYOUT, {**fields["layout"], "etag": index})
+        view.put("cluster", PLAN, {**fields["plan"], "etag": index})
+    plan, nodes = view.get("cluster", PLAN), _members(view)
+    for shard in fields["shards"]:
+        if shard < len(plan["shards"]) and view.get("cluster", shard_key(shard)) is None:
+            founders = [each for each in planned(plan, shard) if each in nodes and not nodes[each]["leaving"]]
+            if founders:  # else the plan is about to be replaced
+                view.put("cluster", shard_key(shard), _founded(founders, nodes, index))
+
+
+def _founded(founders: list[int], nodes: dict[int, Value], index: int) -> Value:
+    founders = sorted(founders, key=lambda each: nodes[each]["state"] != ALIVE)
+    return {
+        "founders": founders, "replicas": founders, "holders": founders, "goal": None,
+        "step": 0, "leader": founders[0], "term": 0, "etag": index,
+    }  # fmt: skip
+
+
+def upgrade(view: View, fields: Fields, index: int) -> None:
+    """Allow entries of format 2 in the shards. No node of an earlier level can be added from then on."""
+    view.put("cluster", FORMAT, 2)
+    levels.note_level(view)
+
+
+def raise_terms(view: View, fields: Fields, index: int) -> None:
+    """Let the shards that are founded from now on begin at a term. fields: least_term."""
+    view.put("cluster", LEAST_TERM, max(view.get("cluster", LEAST_TERM) or 0, fields["least_term"]))
+    levels.note_level(view)
+
+
+def revive(view: View, fields: Fields, index: int) -> None:
+    """Found stranded shards again, on their last holder or else empty on another node. fields: shards; least_term.
+
+    Replicas with a term below `least_term` are of the old group; `keyvalue/reforming.py` converts or deletes them.
+    """
+    plan, nodes = view.get("cluster", PLAN), _members(view)
+    if "least_term" in fields:
+        levels.note_level(view)
+    for shard in fields["shards"]:
+        known = view.get("cluster", shard_key(shard))
+        able = [each for each in (*known["holders"], *planned(plan, shard)) if each in nodes]
+        if is_stranded(known, nodes) and able:
+            # The whole gap, even past the clock: a replica whose term is not below the result would count as new.
+            known_term = max(known["term"], known.get("least_term", 0), view.get("cluster", LEAST_TERM) or 0)
+            term = max(known_term + limits.REFORM_TERM_GAP, fields.get("least_term", 0))
+            changed = {"step": known["step"] + 1, "term": term, "least_term": term}
+            view.put("cluster", shard_key(shard), _founded(able[:1], nodes, index) | changed)
+
+
+def note_loss(view: View, fields: Fields, index: int) -> None:
+    """Begin a new history of shards that go on although they may have lost writes. fields: shards."""
+    for shard in fields["shards"]:
+        known = view.get("cluster", shard_key(shard))
+        view.put("cluster", shard_key(shard), known | {"lost_at": index, "etag": index})
+    levels.note_level(view)
+
+
+def put_plan(view: View, fields: Fields, index: int) -> None:
+    """fields: plan; etag, of the plan that it was made from."""
+    if view.get("cluster", PLAN)["etag"] != fields["etag"]:
+        raise RaftConcurrency("the placement of the shards has changed meanwhile")
+    view.put("cluster", PLAN, {**fields["plan"], "etag": index})
+
+
+def place(view: View, fields: Fields, index: int) -> None:
+    """Change the plan of one shard. fields: shard, replicas with the preferred leader first."""
+    plan = view.get("cluster", PLAN)
+    positions = list(zones_of(plan))
+    if not all(each in positions for each in fields["replicas"]):
+        raise OperationFailed("a shard cannot move to a node that is leaving or lost, or has only just joined")
+    shards = list(plan["shards"])
+    shards[fields["shard"]] = [positions.index(each) for each in fields["replicas"]]
+    view.put("cluster", PLAN, {**plan, "shards": shards, "etag": index})
+
+
+def move(view: View, fields: Fields, index: int) -> None:
+    """Give shards their next step. fields: moves, a list of [shard, its last step, goal]; term, as for `set_states`."""
+    _check_term(view, fields)
+    nodes = _members(view)
+    for shard, step, goal in fields["moves"]:
+        known = view.get("cluster", shard_key(shard))
+        new = [each for each in goal if each not in known["holders"]]
+        if known["step"] == step and all(each in nodes and not nodes[each]["leaving"] for each in new):
+            changed = {"goal": goal, "holders": known["holders"] + new, "step": step + 1, "etag": index}
+            view.put("cluster", shard_key(shard), known | changed)
+
+
+def moved(view: View, fields: Fields, index: int) -> None:
+    """The voters of a shard are those of a step's goal, and it has no learners. fields: shard, step."""
+    known = view.get("cluster", shard_key(fields["shard"]))
+    goal = known["goal"]
+    if known["step"] == fields["step"] and goal is not None:
+        changed = {"replicas": goal, "holders": goal, "goal": None, "etag": index}
+        view.put("cluster", shard_key(fields["shard"]), known | changed)
+
+
+def lead(view: View, fields: Fields, index: int) -> None:
+    """A node leads shards. fields: id; shards, a list of [shard, term]."""
+    for shard, term in fields["shards"]:
+        known = view.get("cluster", shard_key(shard))
+        if term > known["term"]:
+            view.put("cluster", shard_key(shard), known | {"leader": fields["id"], "term": term, "etag": index})
+
+
+def put_schedule(view: View, fields: Fields, index: int) -> bool:
+    """fields: name; task, None to delete. Returns whether there was one. A replaced task keeps its id and status."""
+    schedules = dict(view.get("cluster", SCHEDULES) or {})
+    earlier = schedules.pop(fields["name"], None)
+    if fields["task"] is not None:
+        if len(schedules) >= limits.BACKUP_TASKS_MAX:
+            raise LimitExceeded(f"at most {limits.BACKUP_TASKS_MAX} snapshot schedules are allowed (BACKUP_TASKS_MAX)")
+        schedules[fields["name"]] = {**(earlier or {"id": index, "status": {}}), "task": fields["task"]}
+    view.put("cluster", SCHEDULES, schedules) if schedules else view.delete("cluster", SCHEDULES)
+    return earlier is not None
+
+
+def put_status(view: View, fields: Fields, index: int) -> None:
+    """fields: name, id: of a schedule; status: the fields of its status that change."""
+    schedules = view.get("cluster", SCHEDULES) or {}
+    known = schedules.get(fields["name"])
+    if known is None or known["id"] != fields["id"]:
+        raise InvalidArgument(f"there is no snapshot schedule '{fields['name']}'")
+    changed = known | {"status": known["status"] | fields["status"]}
+    view.put("cluster", SCHEDULES, {**schedules, fields["name"]: changed})
+
+
+def _check_term(view: View, fields: Fields) -> None:
+    if fields["term"] != view.term:
+        raise RaftConcurrency("the cluster has another leader than the one that decided this")
+
+
+def _members(view: View) -> dict[int, Value]:
+    """Copies, which may be changed."""
+    table: dict[str, Any] = {topology.KEY[1]: view.get(*topology.KEY), NODES: view.get("cluster", NODES) or {}}
+    return members(table)
+
+
+def _put_members(view: View, nodes: dict[int, Value], index: int) -> None:
+    stored = {str(id): {name: value for name, value in each.items() if name != "tag"} for id, each in nodes.items()}
+    view.put("cluster", NODES, {"nodes": stored, "etag": index})

@@ -1,0 +1,91 @@
+"""Downloads of many attachments from a sharded database: one listing, followed by the contents in its order."""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from collections.abc import AsyncIterator
+from typing import Any
+
+from pynori.errors import ShardUnavailable
+from pynori.http.core.response import Answer, Response, StreamResponse, as_async, close_chunks, encode_json, settle
+from pynori.http.handlers.attachments import named_attachments
+from pynori.http.sharding.orchestrator import Orchestrator
+from pynori.text.filters import lower
+
+
+class _Download:
+    """One shard's response."""
+
+    def __init__(self, answer: Answer) -> None:
+        assert isinstance(answer, Response | StreamResponse)
+        self._chunks = iter([answer.body]) if isinstance(answer, Response) else answer.chunks
+        self._rest = as_async(self._chunks)
+        self._held = b""
+        self.listed: deque[dict[str, Any]] = deque()
+
+    async def _next_chunk(self) -> bytes:
+        chunk = await anext(self._rest, None)
+        if chunk is None:
+            raise ShardUnavailable("a shard has ended its attachments early")
+        return bytes(chunk)
+
+    async def read_listing(self) -> None:
+        """Read the JSON before the contents. Nothing marks its end, so ever longer beginnings are tried."""
+        while True:
+            self._held += await self._next_chunk()
+            try:
+                _, end = json.JSONDecoder().raw_decode(self._held.decode("latin-1"))
+            except json.JSONDecodeError:
+                continue
+            self.listed.extend(json.loads(self._held[:end])["AttachmentsMetadata"])
+            self._held = self._held[end:]
+            return
+
+    async def content(self, size_bytes: int) -> AsyncIterator[bytes]:
+        while size_bytes:
+            held = self._held or await self._next_chunk()
+            piece, self._held = held[:size_bytes], held[size_bytes:]
+            size_bytes -= len(piece)
+            yield piece
+
+    async def close(self) -> None:
+        await close_chunks(self._rest)
+        await close_chunks(self._chunks)
+
+
+async def get_many(orchestrator: Orchestrator) -> Answer:
+    named = named_attachments(orchestrator.request)
+    owners = [orchestrator.map.shard_of(wanted.document_id) for wanted in named]
+    shards = {shard.number: shard for shard in owners}
+    if len(shards) < 2:
+        return await settle(orchestrator.forward(owners[0] if owners else orchestrator.any_shard()))
+    downloads: dict[int, _Download] = {}
+    found: list[tuple[_Download, dict[str, Any]]] = []
+
+    async def pieces() -> AsyncIterator[bytes]:
+        try:
+            for number, shard in shards.items():
+                own = [wanted for wanted, owner in zip(named, owners, strict=True) if owner is shard]
+                downloads[number] = _Download(await orchestrator.send(shard, body=encode_json({"Attachments": own})))
+                await downloads[number].read_listing()
+            for wanted, owner in zip(named, owners, strict=True):
+                listed = downloads[owner.number].listed
+                if listed and (listed[0]["DocumentId"], lower(listed[0]["Name"])) == (
+                    wanted.document_id,
+                    lower(wanted.name),
+                ):
+                    found.append((downloads[owner.number], listed.popleft()))
+            yield b""
+            yield encode_json({"AttachmentsMetadata": [details for _, details in found]})
+            for download, details in found:
+                async for piece in download.content(details["Size"]):
+                    yield piece
+        finally:
+            for download in downloads.values():
+                await download.close()
+
+    begun = pieces()
+    await anext(begun)  # a failure up to here becomes the status
+    listing_size = len(encode_json({"AttachmentsMetadata": [details for _, details in found]}))
+    return StreamResponse(begun, size_bytes=listing_size + sum(details["Size"] for _, details in found))

@@ -1,0 +1,237 @@
+"""Lists of a sharded database's documents, revisions and conflicts, merged from ordered streams of the shards.
+
+Each shard reads one snapshot. Etags mean nothing across shards, so "newest first" goes by the time of the last change.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import heapq
+from collections import deque
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator, Sequence
+from contextlib import aclosing, closing
+from itertools import islice
+from typing import Any, Final
+
+from pynori_core.base import xxh3_64_of
+from pynori_core.documents import DocumentSnapshot, SnapshotScan, key_of
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.documents.flagged_revisions import FlaggedSearch
+from pynori.documents.kinds import Flag
+from pynori.documents.revisions import json_of, moment_ticks
+from pynori.documents.shortening import shortened
+from pynori.errors import InvalidArgument, with_our_errors
+from pynori.http.core.response import JSON_LINES, Answer, Response, StreamResponse, encode_json, etag_field
+from pynori.http.core.stream import PAGE_SIZE_MAX, read_ahead
+from pynori.http.handlers import collections, replication
+from pynori.http.sharding.orchestrator import Orchestrator
+from pynori.runtime.net.calls import Items, Streamed, close_items
+from pynori.server.databases.open_database import OpenDatabase
+
+CALL: Final = "listing"
+STEP_ROWS: Final = 1_024
+
+Row = tuple[Any, bytes]  # a key, by which a shard's rows ascend, and JSON
+
+
+# ---------------------------------------------------------------- on a shard
+
+
+def _newest_first(last_modified: str) -> int:
+    return -moment_ticks(last_modified, "the time of a change")
+
+
+def _documents(snapshot: DocumentSnapshot, scan: SnapshotScan, form: str, by_id: bool) -> Iterator[Row]:
+    with scan:
+        for head in iter(scan.next_head, None):
+            json = snapshot.json(head.id, form == "metadata")
+            assert isinstance(json, bytes), "the scan has found it in this snapshot"
+            key = key_of(head.id) if by_id else _newest_first(head.last_modified)
+            yield key, encode_json(shortened(json)) if form == "preview" else json
+
+
+def _by_prefix(database: Database, count: int, form: str, prefix: str, options: list[str]) -> Iterator[Row]:
+    matches, exclude, start_after = options
+    with closing(database.snapshot()) as snapshot:
+        scan = snapshot.by_prefix(prefix, matches=matches, exclude=exclude, start_after=start_after, count=count)
+        yield from _documents(snapshot, scan, form, by_id=True)
+
+
+def _recent(database: Database, count: int, form: str, name: str) -> Iterator[Row]:
+    with closing(database.snapshot()) as snapshot:
+        scan = snapshot.of_collection(name, count=count, descending=True) if name else snapshot.recent(count=count)
+        yield from _documents(snapshot, scan, form, by_id=False)
+
+
+def _revisions(database: Database, count: int, metadata_only: bool, flag: int, since_ticks: int) -> Iterator[Row]:
+    search = FlaggedSearch(database.flagged_etags, Flag(flag), since_ticks, 0, count)
+    with closing(database.snapshot()) as snapshot:
+        for head in search.page(snapshot):
+            yield _newest_first(head.last_modified), json_of(snapshot, head, metadata_only)
+
+
+def _conflicts(database: Database, count: int) -> Iterator[Row]:
+    after = ""
+    while ids := database.conflicted(after, limits.CONFLICTS_STEP):
+        for id in ids:
+            yield key_of(id), encode_json(replication.summary(id, database.conflicts(id)))
+        after = ids[-1]
+
+
+_SOURCES: Final[dict[str, Callable[..., Iterator[Row]]]] = {
+    "prefix": _by_prefix,
+    "recent": _recent,
+    "revisions": _revisions,
+    "conflicts": _conflicts,
+}
+
+
+@with_our_errors
+def _step(rows: Iterator[Row]) -> tuple[list[Row], bool]:
+    """Return the next rows, and whether they are the last."""
+    taken, size_bytes = [], 0
+    for row in rows:
+        taken.append(row)
+        size_bytes += len(row[1])
+        if len(taken) == STEP_ROWS or size_bytes > limits.MIB:
+            return taken, False
+    return taken, True
+
+
+async def serve(opened: OpenDatabase, source: str, count: int, *arguments: Any) -> Any:
+    """Return a shard's change vector, its number of conflicts and its first rows. Further rows follow as a stream."""
+    database = opened.database
+    state = (database.change_vector, database.conflict_count)
+    rows = islice(_SOURCES[source](database, count, *arguments), count)
+    first, is_last = await asyncio.to_thread(_step, rows)
+
+    async def rest() -> AsyncIterator[list[Row]]:
+        is_last = False
+        while not is_last:
+            taken, is_last = await asyncio.to_thread(_step, rows)
+            yield taken
+
+    return (*state, first) if is_last else Streamed((*state, first), rest())
+
+
+# ---------------------------------------------------------------- on the orchestrator
+
+
+class _ShardRows:
+    """What one shard has sent, and has yet to send."""
+
+    def __init__(self, result: Any) -> None:
+        is_streamed = type(result) is Streamed
+        self.vector, self.conflict_count, first = result.value if is_streamed else result
+        self._rest: Items | None = result.items if is_streamed else None
+        self._rows: deque[Row] = deque(first)
+
+    async def next(self) -> Row | None:
+        while not self._rows and self._rest is not None:
+            if (taken := await anext(self._rest, None)) is None:
+                await self.close()
+            self._rows.extend(taken or ())
+        return self._rows.popleft() if self._rows else None
+
+    async def close(self) -> None:
+        rest, self._rest = self._rest, None
+        if rest is not None:
+            await close_items(rest)
+
+
+async def _merged(parts: Sequence[_ShardRows], start: int, end: int) -> AsyncGenerator[bytes, None]:
+    try:
+        firsts = [(await part.next(), position) for position, part in enumerate(parts)]
+        heap = sorted((row[0], position, row[1]) for row, position in firsts if row is not None)
+        for number in range(end):
+            if not heap:
+                return
+            _, position, json = heapq.heappop(heap)
+            if number >= start:
+                yield json
+            if (row := await parts[position].next()) is not None:
+                heapq.heappush(heap, (row[0], position, row[1]))
+    finally:
+        for part in parts:
+            await part.close()
+
+
+async def newest(orchestrator: Orchestrator, name: str, count: int) -> AsyncGenerator[bytes, None]:
+    """Return the JSON of the newest documents of a collection, or for an empty name of all collections."""
+    results = await orchestrator.shards.call_each(orchestrator.map.all_shards(), CALL, "recent", count, "whole", name)
+    return _merged([_ShardRows(result) for result in results], 0, count)
+
+
+async def _listing(
+    orchestrator: Orchestrator, source: str, *arguments: Any, size_max: int = PAGE_SIZE_MAX, as_lines: bool = False
+) -> Answer:
+    """Respond with the page of a merged list that the request asks for."""
+    request = orchestrator.request
+    start = request.number("start", 0)
+    end = min(start + request.number("pagesize", size_max, 0, size_max), PAGE_SIZE_MAX)
+    results = await orchestrator.shards.call_each(orchestrator.map.all_shards(), CALL, source, end, *arguments)
+    parts = [_ShardRows(result) for result in results]
+    etag = f"{xxh3_64_of(encode_json([part.vector for part in parts])):016x}"
+    is_cached = source in ("prefix", "recent")
+    if is_cached and request.has_cached(etag):
+        for part in parts:
+            await part.close()
+        return Response(304, fields=etag_field(etag))
+    total = b'"TotalResults":%d,' % sum(part.conflict_count for part in parts) if source == "conflicts" else b""
+
+    async def pieces() -> AsyncIterator[bytes]:
+        separator = b""
+        yield b"" if as_lines else b'{%b"Results":[' % total
+        async with aclosing(_merged(parts, start, end)) as rows:
+            async for json in rows:
+                yield json + b"\n" if as_lines else separator + json
+                separator = b","
+        yield b"" if as_lines else b"]}"
+
+    response = StreamResponse(pieces(), fields=etag_field(etag) if is_cached else b"")
+    if as_lines:
+        response.content_type = JSON_LINES
+    return await read_ahead(response, limits.STREAM_CHUNK_SIZE_BYTES)
+
+
+async def documents(orchestrator: Orchestrator, form: str = "", as_lines: bool = False) -> Answer:
+    """List documents by prefix, or the newest ones."""
+    request = orchestrator.request
+    form = form or ("metadata" if request.flag("metadataonly") else "whole")
+    if "startswith" not in request.query:
+        return await _listing(orchestrator, "recent", form, "", as_lines=as_lines)
+    options = [request.text(name) for name in ("matches", "exclude", "startafter")]
+    return await _listing(orchestrator, "prefix", form, request.text("startswith"), options, as_lines=as_lines)
+
+
+async def stream(orchestrator: Orchestrator) -> Answer:
+    format = orchestrator.request.text("format", "json").lower()
+    if format not in ("json", "jsonl"):
+        raise InvalidArgument(f"query string value 'format' must be json or jsonl, got '{format[:40]}'")
+    return await documents(orchestrator, "whole", as_lines=format == "jsonl")
+
+
+async def collection(orchestrator: Orchestrator) -> Answer:
+    return await _listing(orchestrator, "recent", "whole", orchestrator.request.required("name"))
+
+
+async def preview(orchestrator: Orchestrator) -> Answer:
+    name = orchestrator.request.text("name")
+    return await _listing(orchestrator, "recent", "preview", name, size_max=collections.PREVIEW_ROWS_MAX)
+
+
+async def revisions_bin(orchestrator: Orchestrator) -> Answer:
+    metadata_only = orchestrator.request.flag("metadataonly")
+    return await _listing(orchestrator, "revisions", metadata_only, int(Flag.DELETE_REVISION), 0)
+
+
+async def resolved_revisions(orchestrator: Orchestrator) -> Answer:
+    request = orchestrator.request
+    since = moment_ticks(request.text("since"), "'since'") if request.text("since") else 0
+    return await _listing(orchestrator, "revisions", request.flag("metadataonly"), int(Flag.RESOLVED), since)
+
+
+async def conflicts(orchestrator: Orchestrator) -> Answer:
+    return await _listing(orchestrator, "conflicts")

@@ -1,0 +1,133 @@
+"""Operations that each shard runs on its own documents, and that a client follows as one."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+
+from pynori import limits
+from pynori.errors import NotSupportedInSharding, OperationFailed, PynoriError, ShardUnavailable, Unavailable
+from pynori.http.core.response import Response, encode_json, json_response
+from pynori.http.handlers.revision_administration import options_of
+from pynori.http.sharding.orchestrator import Orchestrator
+from pynori.http.sharding.rules import summed
+from pynori.http.sharding.writes import OPERATION_CALL
+from pynori.server.base.operations import Operation
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.server import Server
+from pynori.sharding.shards import Instance, Network, together
+
+JOIN_CALL: Final = "join operations"
+LOOK_S: Final = 0.05
+
+Started = tuple[Instance, int]  # an operation's instance and id
+
+
+async def revert(orchestrator: Orchestrator) -> Response:
+    return await _start(orchestrator, "DatabaseRevert", _with_shared_rate(orchestrator))
+
+
+async def enforce(orchestrator: Orchestrator) -> Response:
+    return await _start(orchestrator, "EnforceRevisionConfiguration", _with_shared_rate(orchestrator))
+
+
+async def validate(orchestrator: Orchestrator) -> Response:
+    order = orchestrator.request.json_object()
+    if order.get("StartEtag") or order.get("MaxDocumentsToValidate"):
+        raise NotSupportedInSharding(
+            "each shard has its own etags, so 'StartEtag' and 'MaxDocumentsToValidate' need 'shardNumber'"
+        )
+    wanted = order.get("MaxErrorMessages")
+    errors_max = wanted if isinstance(wanted, int) else limits.SCHEMA_REPORT_ERRORS
+    return await _start(orchestrator, "ValidateSchema", order, min(errors_max, limits.SCHEMA_REPORT_ERRORS_MAX))
+
+
+def _with_shared_rate(orchestrator: Orchestrator) -> dict[str, Any]:
+    options = options_of(orchestrator.request)
+    if rate := options.get("MaxOpsPerSecond"):
+        return {**options, "MaxOpsPerSecond": max(1, rate // len(orchestrator.map.shards))}
+    return options
+
+
+async def _start(orchestrator: Orchestrator, kind: str, options: dict[str, Any], errors_max: int = 0) -> Response:
+    request, shards = orchestrator.request, orchestrator.shards
+    await orchestrator.from_each(method="GET", path="/healthcheck", query="", body=b"")  # none starts if one is down
+    parts: list[Started] = []
+    try:
+        for shard in orchestrator.map.all_shards():
+            started = await orchestrator.json(shard, query="", body=encode_json(options))
+            parts.append((Instance.of(shard, started["OperationNodeTag"]), started["OperationId"]))
+        arguments = (kind, parts, request.number("operationid", 0), request.caller.id, errors_max)
+        id, node = await shards.call(orchestrator.any_shard(), JOIN_CALL, *arguments, writes=True)
+    except PynoriError:
+        await _kill(shards.network, parts)
+        raise
+    return json_response({"OperationId": id, "OperationNodeTag": node})
+
+
+def register(server: Server) -> None:
+    server.sharding.calls.register(JOIN_CALL, partial(_serve_join, server))
+
+
+def _serve_join(
+    server: Server, opened: OpenDatabase, kind: str, sent_parts: Any, id: int, owner: str, errors_max: int
+) -> tuple[int, str]:
+    operation = opened.operations.start(id or opened.operations.next_id(), kind, kind, owner)
+    parts = msgspec.convert(sent_parts, list[Started])
+    server.tasks.start(f"{kind} of {opened.name}", _follow(server.sharding.network, operation, parts, errors_max))
+    return operation.id, server.node_tag
+
+
+async def _follow(network: Network, operation: Operation, parts: Sequence[Started], errors_max: int) -> None:
+    results: dict[Started, Any] = {}
+    try:
+        while running := [part for part in parts if part not in results]:
+            await asyncio.sleep(LOOK_S)
+            operation.check_killed()
+            states = await together(_state(network, part) for part in running)
+            results |= {part: state["Result"] for part, state in zip(running, states, strict=True) if state["Result"]}
+            progresses = [state["Progress"] for state in states if state["Progress"] and not state["Result"]]
+            if progresses:
+                operation.progress = _joined([*progresses, *results.values()], errors_max)
+        operation.complete(_joined(list(results.values()), errors_max))
+    except PynoriError as error:
+        await _kill(network, parts)
+        operation.fail(error)
+
+
+async def _state(network: Network, part: Started) -> Any:
+    """Return the state of an operation that is running or complete. Raises why it is neither."""
+    instance, id = part
+    try:
+        found = await network.send(instance, OPERATION_CALL, (id, False))
+    except Unavailable as error:
+        raise ShardUnavailable(
+            f"the operation has ended on '{instance.name}' (node {instance.node}: {error})"
+        ) from None
+    if found is None:
+        raise OperationFailed(
+            f"the operation has ended on '{instance.name}', because node {instance.node} has restarted"
+        )
+    state = msgspec.json.decode(found[1])
+    if state["Status"] not in ("InProgress", "Completed"):
+        raise OperationFailed(f"the operation has failed on '{instance.name}': {state['Result']['Message']}")
+    return state
+
+
+async def _kill(network: Network, parts: Sequence[Started]) -> None:
+    for instance, id in parts:
+        with suppress(PynoriError):
+            await network.send(instance, OPERATION_CALL, (id, True))
+
+
+def _joined(results: Sequence[Any], errors_max: int) -> dict[str, Any]:
+    joined: dict[str, Any] = summed(results)
+    del joined["$type"]
+    if "Errors" in joined:
+        joined |= {"Errors": dict(list(joined["Errors"].items())[:errors_max]), "LastEtag": 0}
+    return joined

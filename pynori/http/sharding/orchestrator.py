@@ -1,0 +1,237 @@
+"""One request for a sharded database: its map, and the ways to give it, or requests made from it, to the shards.
+
+A request uses one version of the map. If a shard says that it has moved, the request waits and starts again with the
+newer map. A handler that writes must therefore not raise ShardMoved after it has written something.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterable
+from dataclasses import dataclass
+from functools import partial
+from types import CoroutineType
+from typing import Any, Final
+
+import msgspec
+
+from pynori.cluster.model.sharding import SEPARATOR, Shard, ShardMap
+from pynori.documents.wire import PREFERRED_FIELD
+from pynori.errors import DatabaseDisabled, InvalidArgument, ShardMoved, Unavailable
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.http.core.response import Answer, Deferred, Reply, Response, StreamResponse, as_async, close_chunks, settle
+from pynori.http.sharding import forwarding
+from pynori.http.sharding.forwarding import ShardRequest, shard_request
+from pynori.sharding.shards import Instance, Shards, may_fail_over, together
+
+_PREFERRED: Final = PREFERRED_FIELD.lower().encode()
+SHARD_NUMBER: Final = "shardnumber"  # a query key that sends any request to one shard, with `nodeTag` to one instance
+CONDITIONS: Final = (b"if-none-match", b"if-match", b"if-modified-since")
+
+Recover = Callable[[BaseException], Coroutine[Any, Any, Answer]]
+
+
+class Orchestrator:
+    """A request, and the map with which it is served."""
+
+    __slots__ = ("_is_repeated", "map", "request", "shards")
+
+    def __init__(self, request: Request, shard_map: ShardMap, is_repeated: bool) -> None:
+        """is_repeated: the caller starts the request again after ShardMoved."""
+        self._is_repeated = is_repeated
+        self.request = request
+        self.map = shard_map
+        self.shards = Shards(request.server.sharding.network, shard_map.name)
+
+    # ---- choosing a shard
+
+    def any_shard(self) -> Shard:
+        """Return a shard for a request that all can serve: one that prefers this node, or else one that is up."""
+        network, shards = self.shards.network, self.map.shards or self.map.all_shards()
+        look_up = self.request.server.databases.look_up
+        reachable = []
+        for shard in shards:
+            node = self.shards.preferred_node(shard)
+            if node != network.node_tag:
+                reachable += [shard] if network.is_reachable(node) else []
+            elif (opened := look_up(shard.name.lower())[0]) is not None and not opened.disk_failure:
+                return shard
+        return (reachable or shards)[0]
+
+    def by_shard(self, ids: Iterable[str]) -> list[tuple[Shard, list[str]]]:
+        """Return the shards that hold some ids, each with its ids in their order."""
+        groups: dict[int, tuple[Shard, list[str]]] = {}
+        for id in ids:
+            shard = self.map.shard_of(id)
+            groups.setdefault(shard.number, (shard, []))[1].append(id)
+        return list(groups.values())
+
+    # ---- the request itself, to one shard
+
+    def forward(self, shard: Shard) -> Reply:
+        """Let one shard respond to the request. The usual case, in which its preferred instance does, needs no task."""
+        inner = shard_request(self.request)
+        instance = Instance.of(shard, self.shards.preferred_node(shard))
+        try:
+            if instance.node != self.shards.network.node_tag:
+                recover = partial(self._fail_over, shard, instance)
+                return Deferred(forwarding.send(inner, instance), forwarding.response_of, recover)
+            reply = self._run_here(inner, instance)
+        except Unavailable as error:
+            return self._fail_over(shard, instance, error)
+        if type(reply) is Deferred:
+            reply.recover = partial(self._recover, shard, instance, reply.recover)
+        return self._watched(shard, instance, reply) if isinstance(reply, CoroutineType) else reply
+
+    async def _recover(self, shard: Shard, instance: Instance, recover: Recover | None, error: BaseException) -> Answer:
+        """Handle the error of a deferred response: as its handler would, and then by a failover."""
+        if recover is None:
+            return await self._fail_over(shard, instance, error)
+        return await self._watched(shard, instance, recover(error))
+
+    async def _watched(self, shard: Shard, instance: Instance, reply: Coroutine[Any, Any, Answer]) -> Answer:
+        try:
+            return await reply
+        except Unavailable as error:
+            return await self._fail_over(shard, instance, error)
+
+    async def _fail_over(self, shard: Shard, failed: Instance, error: BaseException) -> Answer:
+        """Go on after the first instance has failed, with the next one or with a newer map."""
+        inner = shard_request(self.request)
+
+        async def send(instance: Instance) -> Answer:
+            if instance == failed:
+                raise error
+            return await self._send_to(inner, instance)
+
+        try:
+            if not may_fail_over(error, failed, _writes(inner)):
+                raise error
+            _, answer = await self.shards.reach(shard, send, _writes(inner))
+        except ShardMoved:
+            if self._is_repeated:
+                raise
+            return await _after_move(self.request)
+        return answer
+
+    # ---- requests that are made from it
+
+    async def send(self, shard: Shard, **changes: Any) -> Answer:
+        """Send the request to a shard, with the changes that `shard_request` takes. Its conditions are left out.
+
+        The caller closes a streamed response. An error of the shard is raised, but a status such as 404 is returned.
+        """
+        if "fields" not in changes:
+            changes["fields"] = {name: value for name, value in self.request.fields.items() if name not in CONDITIONS}
+        inner = shard_request(self.request, **changes)
+        _, answer = await self.shards.reach(shard, partial(self._send_to, inner), _writes(inner))
+        return answer
+
+    async def whole(self, shard: Shard, **changes: Any) -> Response:
+        """Return the response of `send` with all of its body."""
+        return await read_whole(await self.send(shard, **changes))
+
+    async def json(self, shard: Shard, **changes: Any) -> Any:
+        """Return the decoded body of `whole`, or None if it is empty."""
+        body = (await self.whole(shard, **changes)).body
+        return msgspec.json.decode(body) if body else None
+
+    async def from_each(self, **changes: Any) -> list[Response]:
+        """Return `whole` of all shards, in the order of `map.shards`. It fails if any shard does."""
+        return await together(self.whole(shard, **changes) for shard in self.map.all_shards())
+
+    async def _send_to(self, inner: ShardRequest, instance: Instance) -> Answer:
+        if instance.node == self.shards.network.node_tag:
+            return await settle(self._run_here(inner, instance))
+        return forwarding.response_of(await forwarding.send(inner, instance))
+
+    def _run_here(self, inner: ShardRequest, instance: Instance) -> Reply:
+        return forwarding.run_here(self.request.server.sharding.calls.find(instance.name, instance.group_id), inner)
+
+    async def to_named_instance(self) -> Answer:
+        """Let the shard respond that `shardNumber` names, on the node of `nodeTag` if that has an instance of it."""
+        shard = self.map.numbered(self.request.number(SHARD_NUMBER, 0, minimum=-1))
+        node = self.request.tag_of(self.request.text("nodetag")).upper()
+        if not node:
+            return await settle(self.forward(shard))
+        if node not in (*shard.members, *shard.topology["Promotables"], *shard.topology["Rehabs"]):
+            raise InvalidArgument(f"{shard.title} has no instance on node '{node[:20]}'")
+        return await self._send_to(shard_request(self.request), Instance.of(shard, node))
+
+
+async def read_whole(answer: Answer) -> Response:
+    """Return a shard's response with all of its body."""
+    if isinstance(answer, Response):
+        return answer
+    assert isinstance(answer, StreamResponse), "a connection is not upgraded for a part of a request"
+    try:
+        body = b"".join([chunk async for chunk in as_async(answer.chunks)])
+    finally:
+        await close_chunks(answer.chunks)
+    return Response(answer.status, body, answer.fields, answer.content_type)
+
+
+def _writes(inner: Request) -> bool:
+    """Return whether a request must not be sent twice."""
+    is_read = inner.method in ("GET", "HEAD") or inner.route.permission <= Permission.READ
+    return not is_read or inner.stream is not None
+
+
+ShardedHandler = Callable[[Orchestrator], Reply]
+
+
+@dataclass(frozen=True, slots=True)
+class Rule:
+    """How a route serves a sharded database. `text` is what the manual's list of routes says."""
+
+    handler: ShardedHandler
+    text: str
+    is_gated: bool = True  # under the name of a shard, it is refused unless that shard serves
+
+    def orchestrate(self, request: Request) -> Reply | None:
+        """Serve a request whose path names a sharded database. For the name of a shard, return None once it may run."""
+        if SEPARATOR in request.database_name:
+            opened, _ = request.server.databases.look_up(request.database_name.lower())
+            if self.is_gated and opened is not None and opened.shard.instance is not None:
+                opened.shard.instance.admit()
+                if _PREFERRED in request.fields:
+                    opened.shard.instance.admit_as_preferred()
+            return None
+        try:
+            reply = self.begin(request, is_repeated=False)
+        except ShardMoved:
+            return _after_move(request)
+        return _again_after_move(request, reply) if isinstance(reply, CoroutineType) else reply
+
+    def begin(self, request: Request, is_repeated: bool) -> Reply:
+        """Make one attempt with the present map."""
+        shard_map = request.listener.sharded[request.database_name.lower()]
+        if shard_map.is_disabled and request.route.loads:
+            raise DatabaseDisabled(f"The database '{shard_map.name}' is disabled")
+        orchestrator = Orchestrator(request, shard_map, is_repeated)
+        if request.query_text and SHARD_NUMBER in request.query:
+            return orchestrator.to_named_instance()
+        return self.handler(orchestrator)
+
+
+async def _again_after_move(request: Request, reply: Coroutine[Any, Any, Answer]) -> Answer:
+    try:
+        return await reply
+    except ShardMoved:
+        pass
+    return await _after_move(request)
+
+
+async def _after_move(request: Request) -> Answer:
+    """Start a request again until no shard says that it has moved. Raises ShardUnavailable after a long time."""
+    rule = request.route.sharding
+    assert isinstance(rule, Rule)
+
+    async def attempt() -> Answer:
+        if request.database_name.lower() not in request.listener.sharded:  # deleted, or its conversion was cancelled
+            return await settle(request.route.call(request, True))
+        return await settle(rule.begin(request, is_repeated=True))
+
+    network = request.server.sharding.network
+    await network.next_change()
+    return await Shards(network, request.database_name).retrying(attempt)

@@ -1,0 +1,149 @@
+"""The routes of a sharded database that run queries. `aggregates.py` serves groups, facets and suggestions."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import aclosing
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+from urllib.parse import urlencode
+
+import msgspec
+
+from pynori.http.core.request import Request
+from pynori.http.core.response import JSON, JSON_LINES, Answer, Response, etag_field, json_response, settle
+from pynori.http.handlers import queries
+from pynori.http.handlers.queries import CSV, CSV_FIELDS, NO_CACHE
+from pynori.http.sharding import aggregates, by_query, exploring
+from pynori.http.sharding import query_responses as responses
+from pynori.http.sharding.orchestrator import Orchestrator
+from pynori.http.sharding.query_parts import QueryParts
+from pynori.http.sharding.query_responses import closing_query, open_query, respond
+from pynori.http.sharding.rules import HERE, Rules, by_id, own
+from pynori.queries.request import QueryRequest
+from pynori.queries.results import tables
+from pynori.queries.service import is_volatile, parsed
+from pynori.runtime.scheduling import gil
+from pynori.server.server import Server
+
+QUERY_IDS_PER_SHARD: Final = 10**12  # the id of a running query begins with the number of its shard, plus 1
+
+
+async def _query_of(request: Request, **changes: Any) -> QueryRequest:
+    query = queries.query_in_url(request) if request.method == "GET" else queries.query_in_body(request)
+    query = replace(query, **changes) if changes else query
+    if query.is_long:
+        await gil.run(True, partial(parsed, query))  # the parser keeps the tree
+    return query
+
+
+async def run_query(orchestrator: Orchestrator) -> Answer:
+    request = orchestrator.request
+    clock = request.server.clock
+    began_ms = clock.monotonic_ms()
+    asked = await _query_of(request)
+    if asked.debug == "explain":
+        return await settle(orchestrator.forward(orchestrator.any_shard()))
+    if aggregates.handles(orchestrator, asked):
+        return await aggregates.respond(orchestrator, asked)
+    query = await open_query(orchestrator, asked)
+    etag = str(query.facts.result_etag)
+    fields = etag_field(etag) + (NO_CACHE if is_volatile(asked.text) else b"")
+    if request.has_cached(etag):
+        await query.aclose()
+        return Response(304, fields=fields)
+    if (body := responses.whole_at_once(query, clock, began_ms)) is not None:
+        await query.aclose()
+        return Response(200, body, fields, JSON)
+    return await respond(closing_query(query, responses.whole(query, clock, began_ms)), JSON, fields)
+
+
+async def stream(orchestrator: Orchestrator) -> Answer:
+    """Stream the results of a query, as `handlers.queries.stream` does."""
+    request = orchestrator.request
+    asked = await _query_of(request, streams=True)
+    form = queries.stream_format(request)
+    if aggregates.handles(orchestrator, asked):
+        return await aggregates.respond(orchestrator, asked)
+    if form == "csv":
+        return await _stream_table(orchestrator, replace(asked, time_series_names=True))
+    tree = parsed(asked)
+    may_fail_late = tree.select is not None or tree.filter is not None
+    if may_fail_late and request.flag("checkfirst"):
+        async with aclosing(await open_query(orchestrator, asked)) as first:
+            async for _ in first.results():
+                pass
+        may_fail_late = False  # if it fails after all, the connection is cut
+    query = await open_query(orchestrator, asked)
+    pieces = (responses.stream_lines if form == "jsonl" else responses.stream_object)(query, request.server.clock)
+    if form == "jsonl" and queries.is_from_node(request):
+        pieces = responses.with_failure_for_node(pieces, request)
+    elif may_fail_late:
+        pieces = responses.with_error_at_end(pieces, queries.ERROR_ENDINGS[form], request)
+    return await respond(closing_query(query, pieces), JSON_LINES if form == "jsonl" else JSON)
+
+
+async def _stream_table(orchestrator: Orchestrator, asked: QueryRequest) -> Answer:
+    """Stream the results as CSV. Unless the URL names the columns, the query runs once before, to find them all."""
+    named = columns = orchestrator.request.texts("field")
+    if not named:
+        async with aclosing(await open_query(orchestrator, asked)) as first:
+            columns = await responses.columns_of(first.results(), first.series_names)
+    query = await open_query(orchestrator, asked)
+    pieces = responses.table(query.results(), query.series_names, columns, lambda row: tables.chosen(row, named))
+    return await respond(closing_query(query, pieces), CSV, CSV_FIELDS)
+
+
+# ---------------------------------------------------------------- running queries
+
+
+async def running(orchestrator: Orchestrator) -> Response:
+    """List the parts of the running queries. Cancelling one of them ends its query."""
+    by_index: dict[str, list[dict[str, Any]]] = {}
+    responses_of_shards: Sequence[Response] = await orchestrator.from_each()
+    for shard, response in zip(orchestrator.map.shards, responses_of_shards, strict=True):
+        for index_name, parts in msgspec.json.decode(response.body).items():
+            for part in parts:
+                part["QueryId"] += (shard.number + 1) * QUERY_IDS_PER_SHARD
+                part["ShardNumber"] = shard.number
+            by_index.setdefault(index_name, []).extend(parts)
+    return json_response(by_index)
+
+
+async def kill(orchestrator: Orchestrator) -> Answer:
+    request = orchestrator.request
+    index_name = request.required("indexname")
+    position, id = divmod(request.number("id", 0), QUERY_IDS_PER_SHARD)
+    for shard in orchestrator.map.shards:
+        if shard.number + 1 == position:
+            return await orchestrator.send(shard, query=urlencode({"indexName": index_name, "id": id}))
+    return Response(404)
+
+
+def register(server: Server) -> None:
+    """Add the calls that these routes make on the shards."""
+    QueryParts(server).register()
+    by_query.register(server)
+    exploring.register(server)
+
+
+_QUERY = own(run_query, "each shard")
+_STREAM = own(stream, "each shard")
+
+RULES: Rules = {
+    "GET /collections/export": own(exploring.export, "each shard"),
+    "POST /debug/queries/kill": own(kill, "the shard that runs it"),
+    "GET /debug/queries/running": own(running, "each shard"),
+    "DELETE /queries": own(by_query.delete, "each shard"),
+    "GET /queries": _QUERY,
+    "PATCH /queries": own(by_query.patch, "each shard"),
+    "POST /queries": _QUERY,
+    "POST /queries/check": HERE,
+    "POST /queries/page": own(exploring.page, "each shard"),
+    "POST /queries/preview": own(exploring.preview, "each shard"),
+    "POST /queries/try": by_id("id"),
+    "POST /queries/values": own(exploring.values, "each shard"),
+    "GET /streams/queries": _STREAM,
+    "POST /streams/queries": _STREAM,
+}

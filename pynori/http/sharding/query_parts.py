@@ -1,0 +1,226 @@
+"""The calls by which an orchestrator runs the part of a query on a shard of this node.
+
+A part that stays open is held by a *lease*: a stream without items, which the orchestrator closes when it is done.
+The stream also ends when the connection does, so an orchestrator that dies leaves no snapshot open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, NoReturn
+
+import msgspec
+
+from pynori.cluster.model.sharding import Shard
+from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, Unavailable, with_our_errors
+from pynori.http.handlers import compare_exchange
+from pynori.queries.json_text import decode, encode
+from pynori.queries.plan.planner import Plan, plan
+from pynori.queries.request import QueryRequest
+from pynori.queries.results.extensions import WantedExtensions
+from pynori.queries.service import PlannedQuery, parsed, plan_query, reads_cluster_state
+from pynori.queries.sharding.part import Batch, Members, Opening, Part, PartExecution, Shown
+from pynori.queries.sharding.totals import Shares, Totals
+from pynori.queries.values import Values
+from pynori.runtime.net.calls import Streamed
+from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.jobs import Job
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.server import Server
+from pynori.server.sharding.calls import Needs
+from pynori.sharding.queries.cursors import MEMBERS_CALL, OPEN_CALL, READ_CALL
+from pynori.sharding.queries.members import EXTENSIONS_CALL, SERIES_CALL, call_for_series
+from pynori.sharding.queries.page import INDEX_CALL, NewIndex
+
+if TYPE_CHECKING:
+    from pynori.queries.results.series_query import SeriesResult
+
+decode_request = msgspec.json.Decoder(QueryRequest).decode
+
+
+async def catch_up_for(server: Server, request: QueryRequest) -> None:
+    """Have this node get the latest compare-exchange values if a query reads any. The client may have used another."""
+    if reads_cluster_state(request.text):
+        await server.databases.catch_up("")
+
+
+async def plan_without_index(server: Server, group_name: str, request: QueryRequest) -> tuple[Plan, Values]:
+    """Plan a query as far as that needs no open database. Any group of the database will do."""
+    find = compare_exchange.finder(server.state, group_name)
+    values = Values(request.parameters, server.clock.now(), find, request.written, request.exact_numbers)
+    return await gil.run(request.is_long, lambda: plan(parsed(request), request, values)), values
+
+
+def open_quickly(server: Server, request: QueryRequest, shards: Sequence[Shard]) -> list[Opening] | None:
+    """Try the fast path on this node's instances of some shards, without a call."""
+    try:
+        instances = [server.sharding.calls.find(shard.name, shard.group_id) for shard in shards]
+    except Unavailable:
+        return None
+    return server.sharding.quick_parts.open(instances, request)
+
+
+class QueryParts:
+    """The open parts of queries on one node. Belongs to its event loop."""
+
+    def __init__(self, server: Server) -> None:
+        self._server = server
+        self._open: dict[int, tuple[Job, PartExecution]] = {}
+
+    def register(self) -> None:
+        calls = self._server.sharding.calls
+        calls.register(OPEN_CALL, self.open)
+        calls.register(READ_CALL, self.read, Needs.OPEN)
+        calls.register(MEMBERS_CALL, self.members, Needs.OPEN)
+        calls.register(INDEX_CALL, self.create_index)
+        calls.register(EXTENSIONS_CALL, self.read_extensions)
+        calls.register(SERIES_CALL, self.read_series)
+
+    async def create_index(self, opened: OpenDatabase, request_json: bytes) -> None:
+        """Define the automatic index of a query for all shards, so that they do not each choose their own."""
+        query_plan, _ = await plan_without_index(self._server, opened.name, decode_request(request_json))
+        if query_plan.requirements is not None:
+            await opened.indexes.for_need(query_plan.requirements)
+
+    def open(
+        self,
+        opened: OpenDatabase,
+        request_json: bytes,
+        known: Shares,
+        wants_ids: bool,
+        new_index: int,
+        may_be_quick: bool,
+    ) -> Opening | Awaitable[Opening | Streamed]:
+        """Open a part. If it stays open, its opening comes with its id and its lease."""
+        request = decode_request(request_json)
+        if may_be_quick and (openings := self._server.sharding.quick_parts.open([opened], request)):
+            return openings[0]
+        return self._open_part(opened, request, known, wants_ids, NewIndex(new_index))
+
+    async def _open_part(
+        self, opened: OpenDatabase, request: QueryRequest, known: Shares, wants_ids: bool, new_index: NewIndex
+    ) -> Opening | Streamed:
+        planned = await self._plan(opened, request, new_index)
+        instance = opened.shard.instance
+        assert instance is not None
+        instance.admit()  # it may have waited for its index
+        run_series = partial(call_for_series, instance.shards, request)
+        part = Part(planned, instance, Totals(known, instance.shard.number), wants_ids, run_series)
+        threads = self._server.query_threads
+        if part.may_block or request.is_long or opened.database.cold_reads.are_likely:
+            opening, execution = await threads.run(part.open, planned.job)
+        else:
+            opening, execution = await threads.answer(request.text, self._server.clock, part.open, planned.job)
+        if execution is None:
+            return opening
+        id = int.from_bytes(self._server.rand.random_bytes(7))  # unlike those of an earlier process
+        self._open[id] = (planned.job, execution)
+        return Streamed((id, opening), _Lease(partial(self._close, id)))
+
+    async def _plan(self, opened: OpenDatabase, request: QueryRequest, new_index: NewIndex) -> PlannedQuery:
+        """Plan a query. This node may have yet to hear of an index that another one has just created."""
+        await catch_up_for(self._server, request)
+        if new_index is NewIndex.REFUSE:
+            with suppress(IndexDoesNotExist):
+                return await self._plan_now(opened, request, creates_index=False)
+        await self._server.databases.catch_up(opened.name)
+        await opened.indexes.reconcile()
+        return await self._plan_now(opened, request, creates_index=new_index is NewIndex.FOLLOW)
+
+    async def _plan_now(self, opened: OpenDatabase, request: QueryRequest, creates_index: bool) -> PlannedQuery:
+        server = self._server
+        raft_index = 0
+        if reads_cluster_state(request.text):  # only then, because reading the record copies it
+            raft_index = compare_exchange.versioner(server.state, opened.record)()
+        return await plan_query(
+            opened.database,
+            opened.indexes,
+            request,
+            server.scripts,
+            server.clock,
+            compare_exchange.finder(server.state, opened.name),
+            raft_index,
+            opened.running_queries,
+            creates_index,
+        )
+
+    async def read(self, opened: OpenDatabase, id: int, position: int, shown: Shown, count: int) -> Batch:
+        """Return up to `count` outcomes from a position on, or for 0 the next sort keys."""
+        job, execution = self._find(id)
+
+        def read() -> Batch:
+            execution.pass_over(position, shown)
+            outcomes = execution.outcomes(count)
+            keys = [] if count else execution.next_keys()
+            return Batch(keys, execution.has_more, outcomes)
+
+        return await self._server.query_threads.run(read, job)
+
+    async def members(self, opened: OpenDatabase, id: int, position: int, shown: Shown) -> Members:
+        job, execution = self._find(id)
+
+        def read() -> Members:
+            execution.pass_over(position, shown)
+            return execution.members()
+
+        return await self._server.query_threads.run(read, job)
+
+    async def read_extensions(self, opened: OpenDatabase, sent: Any) -> bytes:
+        """Return the JSON of the members that have some included extensions."""
+        wanted = msgspec.convert(sent, WantedExtensions)
+
+        @with_our_errors
+        def read() -> bytes:
+            with closing(opened.database.snapshot()) as snapshot:
+                return encode(wanted.members(snapshot))
+
+        return await self._server.query_threads.run(read, Job(opened.database.id))
+
+    async def read_series(
+        self, opened: OpenDatabase, request_json: bytes, key: str | int, id: str, bound_json: bytes
+    ) -> SeriesResult:
+        """Run one time-series query of a query whose match is in another shard."""
+        from pynori.queries.results.series import SeriesFunctions  # slow to import
+
+        query_plan, values = await plan_without_index(self._server, opened.name, decode_request(request_json))
+        database = opened.database
+        functions = SeriesFunctions(query_plan.query, values, database.series_configuration)
+
+        @with_our_errors
+        def read() -> SeriesResult:
+            with closing(database.wide_snapshot()) as snapshot:
+                return functions.run_by_key(snapshot, key, id, decode(bound_json))
+
+        # The query threads may all be waiting for calls like this one.
+        return await asyncio.to_thread(read)
+
+    def _find(self, id: int) -> tuple[Job, PartExecution]:
+        if id not in self._open:
+            raise DatabaseClosed("the connection on which the query began has ended")
+        return self._open[id]
+
+    def _close(self, id: int) -> None:
+        if id in self._open:
+            job, execution = self._open.pop(id)
+            job.cancel(OperationCanceled("the query was cancelled because its client disconnected"))
+            execution.close()
+
+
+class _Lease(AsyncIterator[NoReturn]):
+    def __init__(self, release: Callable[[], None]) -> None:
+        self._release = release
+        self._loop = asyncio.get_running_loop()
+
+    async def __anext__(self) -> NoReturn:
+        raise StopAsyncIteration
+
+    async def aclose(self) -> None:
+        self._release()
+
+    def __del__(self) -> None:
+        """Release the part of a caller that was cancelled before it got the lease."""
+        with suppress(RuntimeError):  # the event loop has ended
+            self._loop.call_soon_threadsafe(self._release)

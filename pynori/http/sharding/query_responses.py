@@ -1,0 +1,204 @@
+"""Writes the results of a sharded query as a response: whole, or as a stream of JSON, JSON Lines or CSV."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
+from contextlib import aclosing
+from functools import partial
+from itertools import islice
+from typing import Any
+
+from pynori.errors import InvalidQuery, JavaScriptError, LimitExceeded
+from pynori.http.core.request import Request
+from pynori.http.core.response import Answer, Response, StreamResponse, encode_json
+from pynori.http.core.shapes import as_pynori_error
+from pynori.http.handlers.queries import NODE_FAILURE, log
+from pynori.http.sharding.orchestrator import Orchestrator
+from pynori.http.sharding.query_parts import open_quickly, plan_without_index
+from pynori.limits import QUERY_PIECES_SIZE_BYTES
+from pynori.queries.request import QueryRequest
+from pynori.queries.results import tables
+from pynori.queries.results.includes import IncludeClause
+from pynori.runtime.time.clock import Clock
+from pynori.sharding.queries.members import further_members, included_documents
+from pynori.sharding.queries.page import ShardedQuery
+from pynori.sharding.shards import together
+
+Pieces = AsyncGenerator[bytes, None]
+Results = AsyncIterator[list[bytes]]  # in batches, of which none is empty
+
+
+async def open_query(orchestrator: Orchestrator, request: QueryRequest) -> ShardedQuery:
+    """Open a query of documents on the shards. The caller must close it."""
+    plan, values = await plan_without_index(orchestrator.request.server, orchestrator.map.record_name, request)
+    query = ShardedQuery(orchestrator.shards, orchestrator.map, request, plan, values, wants_ids=False)
+    await query.open(partial(open_quickly, orchestrator.request.server, request))
+    return query
+
+
+async def respond(pieces: Pieces, content_type: bytes, fields: bytes = b"") -> Answer:
+    """Return a response with these pieces. It is streamed unless it is short, so an early error is the response."""
+    first, has_ended = await _gather(pieces)
+    if has_ended:
+        return Response(200, first, fields, content_type)
+    return StreamResponse(_Rest(first, pieces), content_type, fields)
+
+
+async def _gather(pieces: Pieces) -> tuple[bytes, bool]:
+    """Return the next pieces, and whether they were the last."""
+    held = []
+    size_bytes = 0
+    async for piece in pieces:
+        held.append(piece)
+        size_bytes += len(piece)
+        if size_bytes >= QUERY_PIECES_SIZE_BYTES:
+            return b"".join(held), False
+    return b"".join(held), True
+
+
+class _Rest(AsyncIterator[bytes]):
+    """The chunks of a response that has begun. Unlike a generator, it closes them even if it has never been read."""
+
+    def __init__(self, first: bytes, pieces: Pieces) -> None:
+        self._first = first
+        self._pieces = pieces
+
+    async def __anext__(self) -> bytes:
+        chunk, self._first = self._first, b""
+        if not chunk:
+            chunk, _ = await _gather(self._pieces)
+        if not chunk:
+            raise StopAsyncIteration
+        return chunk
+
+    async def aclose(self) -> None:
+        await self._pieces.aclose()
+
+
+async def closing_query(query: ShardedQuery, pieces: Pieces) -> Pieces:
+    """Yield the pieces, and close the query after them."""
+    try:
+        async with aclosing(pieces):
+            async for piece in pieces:
+                yield piece
+    finally:
+        await query.aclose()
+
+
+# ---------------------------------------------------------------- JSON
+
+
+async def joined(results: Results) -> Pieces:
+    """Yield the results with commas between them."""
+    separator = b""
+    async for batch in results:
+        yield separator + b",".join(batch)
+        separator = b","
+
+
+async def whole(query: ShardedQuery, clock: Clock, began_ms: float) -> Pieces:
+    """Yield the response of /queries."""
+    yield b'{"Results":['
+    async for piece in joined(query.results()):
+        yield piece
+    yield b'],"Includes":{'
+    members = {}
+    if query.has_members:
+        parts = await together(cursor.members() for cursor in query.cursors)
+        await query.aclose()
+        async for piece in included_documents(query.shards, parts):
+            yield piece
+        members = await further_members(query.shards, parts)
+    yield _ending(query, members, clock, began_ms)
+
+
+def whole_at_once(query: ShardedQuery, clock: Clock, began_ms: float) -> bytes | None:
+    """Return the pieces of `whole` together, if they need no further call and are short."""
+    results = query.ready_results()
+    if results is None or sum(map(len, results)) >= QUERY_PIECES_SIZE_BYTES:
+        return None
+    return b'{"Results":[%b],"Includes":{%b' % (b",".join(results), _ending(query, {}, clock, began_ms))
+
+
+def _ending(query: ShardedQuery, members: dict[str, Any], clock: Clock, began_ms: float) -> bytes:
+    """Return what follows the last included document."""
+    paths = IncludeClause(query.plan.query).paths if query.plan.query.includes else ()
+    return b"}," + encode_json(query.facts.ending(paths, clock, began_ms) | members | query.facts.more)[1:]
+
+
+async def stream_object(query: ShardedQuery, clock: Clock) -> Pieces:
+    """Yield the response of /streams/queries as one JSON object."""
+    yield encode_json(query.facts.stream_start(clock))[:-1] + b',"Results":['
+    async for piece in joined(query.results()):
+        yield piece
+    yield b"]}"
+
+
+async def stream_lines(query: ShardedQuery, clock: Clock) -> Pieces:
+    """Yield the response of /streams/queries as JSON Lines."""
+    yield b'{"Stats":%b}\n' % encode_json(query.facts.stream_start(clock))
+    async for batch in query.results():
+        yield as_lines(batch)
+
+
+def as_lines(results: Sequence[bytes]) -> bytes:
+    return b'{"Item":%b}\n' % b'}\n{"Item":'.join(results)
+
+
+async def with_error_at_end(pieces: Pieces, ending: bytes, request: Request) -> Pieces:
+    """As the function of this name in `handlers/queries.py`."""
+    try:
+        async for piece in pieces:
+            yield piece
+    except (InvalidQuery, JavaScriptError, LimitExceeded) as error:
+        known = as_pynori_error(error, request.url)
+        yield ending % encode_json(f"{known.wire_name}: {known.message}")
+
+
+async def with_failure_for_node(pieces: Pieces, request: Request) -> Pieces:
+    """As the function of this name in `handlers/queries.py`."""
+    try:
+        async for piece in pieces:
+            yield piece
+    except Exception as error:
+        log.error("a streamed query failed: %s", as_pynori_error(error, request.url).message)
+        yield NODE_FAILURE
+
+
+# ---------------------------------------------------------------- CSV
+
+
+async def columns_of(results: Results, series_names: Sequence[str]) -> list[str]:
+    """Return the columns of all results."""
+    summary: tables.Cells = {}  # has each column, with a value unless all are null
+
+    def add(batch: list[bytes]) -> list[str]:
+        for cells in tables.rows_of(batch, series_names):
+            summary.update(
+                {name: b"0" if value != b"null" else summary.get(name, value) for name, value in cells.items()}
+            )
+        return tables.columns_of([summary], not series_names)
+
+    columns = []
+    async for batch in results:
+        columns = await asyncio.to_thread(add, batch)
+    return columns
+
+
+async def table(
+    results: Results,
+    series_names: Sequence[str],
+    columns: Sequence[str],
+    choose: Callable[[tables.Cells], tables.Cells] = lambda cells: cells,
+) -> Pieces:
+    """Yield the results as CSV. `choose` gives the cells of a row their columns' names."""
+    heading = list(tables.lines_of((), columns))
+
+    def write(batch: list[bytes]) -> bytes:
+        lines = tables.lines_of(map(choose, tables.rows_of(batch, series_names)), columns)
+        return b"".join(islice(lines, len(heading), None))
+
+    yield b"".join(heading)
+    async for batch in results:
+        yield await asyncio.to_thread(write, batch)

@@ -1,0 +1,105 @@
+"""The usual ways in which a route serves a sharded database. The tables of the other modules here are made of these."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Final, NoReturn
+
+import msgspec
+
+from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError
+from pynori.http.core.response import Answer, Reply, Response, json_response, settle
+from pynori.http.core.shapes import size_shape
+from pynori.http.sharding.orchestrator import Orchestrator, Rule, ShardedHandler
+
+Rules = dict[str, Rule]  # by the method and what follows the database's name in the path: "GET /docs"
+CATCH_UP: Final = "catch up"  # a call that returns when the instance has followed the cluster's state
+CATCH_UP_S_MAX: Final = 3.0
+
+
+def own(handler: ShardedHandler, text: str) -> Rule:
+    """A route with a handler of its own."""
+    return Rule(handler, text)
+
+
+def by_id(key: str) -> Rule:
+    """A route that is forwarded to the shard of the document that a query key, in lower case, names."""
+
+    def handler(orchestrator: Orchestrator) -> Reply:
+        return orchestrator.forward(orchestrator.map.shard_of(orchestrator.request.text(key)))
+
+    return Rule(handler, "by id")
+
+
+def each(merge: Callable[[Sequence[Any]], Any]) -> Rule:
+    """A route that all shards respond to. `merge` joins their decoded bodies.
+
+    Shards without a body are left out. If none has one, the first response is the whole database's.
+    """
+
+    async def handler(orchestrator: Orchestrator) -> Response:
+        responses = await orchestrator.from_each()
+        bodies = [msgspec.json.decode(response.body) for response in responses if response.body]
+        return json_response(merge(bodies)) if bodies else responses[0]
+
+    return Rule(handler, "each shard")
+
+
+def summed(parts: Sequence[Any]) -> Any:
+    """Join JSON values of one shape: numbers are added, and objects joined by name. Otherwise the first stays."""
+    first = parts[0]
+    if isinstance(first, dict):
+        if "SizeInBytes" in first and "HumaneSize" in first:
+            return size_shape(sum(part["SizeInBytes"] for part in parts))
+        names = dict.fromkeys(name for part in parts for name in part)
+        return {name: summed([part[name] for part in parts if name in part]) for name in names}
+    return sum(part or 0 for part in parts) if type(first) in (int, float) else first
+
+
+def refused(reason: str) -> Rule:
+    """A route that a sharded database refuses. `reason` continues the sentence "a sharded database"."""
+
+    def handler(orchestrator: Orchestrator) -> NoReturn:
+        raise NotSupportedInSharding(f"a sharded database {reason}")
+
+    return Rule(handler, "refused")
+
+
+def _on_any_shard(orchestrator: Orchestrator) -> Reply:
+    return orchestrator.forward(orchestrator.any_shard())
+
+
+async def change_definition(orchestrator: Orchestrator) -> Answer:
+    """Let one shard change the record, and wait until the others have followed, so that the next request finds it."""
+    answer = await settle(_on_any_shard(orchestrator))
+    await until_followed(orchestrator)
+    return answer
+
+
+async def until_followed(orchestrator: Orchestrator) -> None:
+    """Wait, for a while, until the shards that are up have followed what the cluster has agreed on."""
+    shards = orchestrator.shards
+    with suppress(TimeoutError, PynoriError):
+        async with asyncio.timeout(CATCH_UP_S_MAX):
+            reachable = [shard for shard in shards.map.shards if any(map(shards.network.is_reachable, shard.members))]
+            await asyncio.gather(*(shards.call(shard, CATCH_UP) for shard in reachable), return_exceptions=True)
+
+
+def _needs_shard_number(orchestrator: Orchestrator) -> NoReturn:
+    numbers = ", ".join(str(shard.number) for shard in orchestrator.map.shards)
+    raise InvalidArgument(
+        f"in a sharded database this request is about one shard. Add 'shardNumber', one of {numbers}."
+    )
+
+
+def _here(orchestrator: Orchestrator) -> Reply:
+    return orchestrator.request.route.handler(orchestrator.request)
+
+
+# Every shard gives the same response: it reads the cluster's state, or it sends its writes to the shards concerned.
+ANY_SHARD: Final = Rule(_on_any_shard, "any shard")
+DEFINITION: Final = Rule(change_definition, "definition")  # it changes the record, which all shards share
+ONE_SHARD: Final = Rule(_needs_shard_number, "needs `shardNumber`")
+HERE: Final = Rule(_here, "orchestrator")  # its ordinary handler opens no database

@@ -1,0 +1,56 @@
+"""Gives each route of a database the rule by which it serves a sharded one. A route without a rule fails at import."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Final
+
+from pynori.http.batch import agreement
+from pynori.http.core.request import RequestListener, Route
+from pynori.http.handlers import cluster_batches, save_waits
+from pynori.http.sharding import (
+    definitions,
+    documents,
+    feeds,
+    forwarding,
+    indexes,
+    monitoring,
+    queries,
+    tasks,
+    transfer,
+    writes,
+)
+from pynori.http.sharding.rules import CATCH_UP, Rules
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.sharding.calls import Needs
+
+DATABASE_PATH: Final = "/databases/{db}"
+_AREAS: Final = (documents, feeds, indexes, monitoring, queries, tasks, transfer, writes)
+RULES: Final[Rules] = {key: rule for area in (definitions, *_AREAS) for key, rule in area.RULES.items()}
+
+
+def with_sharding(route: Route) -> Route:
+    """Return a route with its rule, if it is a route of a database."""
+    if not route.path.startswith(DATABASE_PATH):
+        return route
+    key = f"{route.method} {route.path.removeprefix(DATABASE_PATH)}"
+    if key not in RULES:
+        raise ValueError(f"no table in pynori/http/sharding/ says how '{key}' serves a sharded database")
+    return replace(route, sharding=RULES[key])
+
+
+def register_calls(listener: RequestListener) -> None:
+    """Add the calls that the rules make on the shards of a listener's server."""
+    server = listener.server
+
+    async def catch_up(opened: OpenDatabase) -> None:
+        await server.databases.catch_up(opened.name)
+        await opened.indexes.reconcile()
+
+    server.sharding.calls.register(CATCH_UP, catch_up, Needs.OPEN)
+    save_waits.register_calls(listener)
+    cluster_batches.register_calls(server)
+    agreement.register_calls(server)
+    forwarding.register(listener)
+    for area in _AREAS:
+        area.register(server)

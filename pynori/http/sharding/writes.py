@@ -1,0 +1,235 @@
+"""The routes of a sharded database that write documents, and those about values, identities and operations.
+
+Any shard can take a write, because it sends the commands for other shards on (`sharding/instance.py`). A request
+goes to the shard of its first document only because that is the quickest way.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import id_bucket
+
+from pynori.cluster.model import database_topology
+from pynori.cluster.model.sharding import Shard
+from pynori.documents.numbers import ID_PREFIX
+from pynori.documents.receipts import RequestId
+from pynori.documents.wire import QUERY_KEY, UNKNOWN
+from pynori.errors import InvalidArgument, NotSupportedInSharding, PynoriError
+from pynori.http.batch.command_list import parse
+from pynori.http.batch.commands import PatchMany
+from pynori.http.core.request import Request
+from pynori.http.core.response import Answer, Reply, Response, encode_json, json_response, settle
+from pynori.http.handlers import operations, request_ids
+from pynori.http.sharding.forwarding import run_here, shard_request
+from pynori.http.sharding.orchestrator import Orchestrator, Rule
+from pynori.http.sharding.rules import ANY_SHARD, HERE, Rules, by_id, own
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
+from pynori.runtime.scheduling import gil
+from pynori.server.base.operations import Operations
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.server import Server
+from pynori.server.sharding.calls import Needs
+from pynori.sharding.parts import random_bucket
+from pynori.sharding.shards import Instance
+
+FIRST_ID: Final = re.compile(rb'"(?:Id|DocumentId)"\s*:\s*("(?:[^"\\]|\\.){0,1024}")')
+FIRST_ID_REACH_BYTES: Final = 64 * 1024
+BEHAVIOR: Final = "shardedbatchbehavior"
+SINGLE_BUCKET: Final = "TransactionalSingleBucketOnly"
+BEHAVIORS: Final = ("Default", SINGLE_BUCKET, "NonTransactionalMultiBucket")
+OPERATION_CALL: Final = "operation"
+
+
+def shard_for_write(orchestrator: Orchestrator, id: str) -> Shard:
+    """Return the shard of an id. One that the server has to complete goes to a random bucket."""
+    if id.endswith("$/") and "$" in id[1:-2]:
+        return orchestrator.map.shard_of(id[:-2])
+    if id and id[-1] not in "/|":
+        return orchestrator.map.shard_of(id)
+    shard = orchestrator.map.owner(random_bucket(orchestrator.request.server.rand))
+    is_up = any(map(orchestrator.shards.network.is_reachable, shard.members))
+    return shard if is_up else orchestrator.any_shard()
+
+
+def put(orchestrator: Orchestrator) -> Reply:
+    return orchestrator.forward(shard_for_write(orchestrator, orchestrator.request.text("id")))
+
+
+def to_first_document(orchestrator: Orchestrator) -> Reply:
+    return orchestrator.forward(shard_for_write(orchestrator, first_id(orchestrator.request)))
+
+
+def first_id(request: Request) -> str:
+    """Return what looks like the first id in the body of a request."""
+    if (match := FIRST_ID.search(request.body, 0, FIRST_ID_REACH_BYTES)) is not None:
+        with suppress(msgspec.DecodeError, UnicodeDecodeError):
+            return str(msgspec.json.decode(match[1]))
+    return ""
+
+
+def batch(orchestrator: Orchestrator) -> Reply:
+    request = orchestrator.request
+    return _checked_batch(orchestrator) if request.query_text and BEHAVIOR in request.query else _batch(orchestrator)
+
+
+async def _checked_batch(orchestrator: Orchestrator) -> Answer:
+    request = orchestrator.request
+    await gil.run(len(request.body) > LOOP_BODY_SIZE_BYTES_MAX, partial(_check_behavior, request))
+    return await settle(_batch(orchestrator))
+
+
+def _batch(orchestrator: Orchestrator) -> Reply:
+    request = orchestrator.request
+    if request.query_text and QUERY_KEY in request.query:
+        return _with_request_id(orchestrator)
+    if request.stream is not None:
+        return orchestrator.forward(orchestrator.any_shard())
+    return to_first_document(orchestrator)
+
+
+def _with_request_id(orchestrator: Orchestrator) -> Reply:
+    """Give a batch to the instance that has issued its request id, if that is here, and else to its first shard."""
+    request = orchestrator.request
+    opened = _instance_of_request_id(request)
+    if opened is None:
+        return orchestrator.forward(orchestrator.map.shard_of(first_id(request)))
+    if (instance := opened.shard.instance) is not None and instance.shard.is_current:
+        if not instance.is_preferred:
+            return _only_repeat(opened, request)
+        instance.catch_up.admit()
+    return run_here(opened, shard_request(request))
+
+
+async def _only_repeat(opened: OpenDatabase, request: Request) -> Answer:
+    """Have an instance that does not serve repeat its response, or say that the request id has expired."""
+    await request_ids.void(opened.database, RequestId.parse(request.text(QUERY_KEY)))
+    return await settle(run_here(opened, shard_request(request)))
+
+
+def _check_behavior(request: Request) -> None:
+    """Refuse a batch over several buckets if the client has asked for that. All other batches are atomic."""
+    behavior = request.text(BEHAVIOR)
+    if behavior not in BEHAVIORS:
+        raise InvalidArgument(f"'shardedBatchBehavior' must be one of {', '.join(BEHAVIORS)}, got '{behavior[:40]}'")
+    if behavior != SINGLE_BUCKET or request.stream is not None:
+        return
+    commands = parse(request.body).commands
+    ids = [command.id for command in commands if command.id]
+    ids += [patched.id for command in commands if isinstance(command, PatchMany) for patched in command.ids]
+    if len({id_bucket(id.removesuffix("$/")) for id in ids}) > 1:
+        refusal = NotSupportedInSharding(f"the batch has documents of several buckets, which {SINGLE_BUCKET} forbids")
+        refusal.wire_name = "Raven.Client.Exceptions.Sharding.ShardedBatchBehaviorViolationException"
+        raise refusal
+
+
+def _instance_of_request_id(request: Request) -> OpenDatabase | None:
+    """Return the instance on this node that a request id names. Only it has the receipt, even if it is retired."""
+    id = RequestId.parse(request.text(QUERY_KEY))
+    instances = request.server.sharding.local_instances(request.database_name)
+    return next((opened for opened in instances if id.is_for(opened.database.id)), None)
+
+
+def outcome(orchestrator: Orchestrator) -> Reply:
+    if (opened := _instance_of_request_id(orchestrator.request)) is not None:
+        return run_here(opened, shard_request(orchestrator.request))
+    return _outcome_on_other_nodes(orchestrator)
+
+
+async def _outcome_on_other_nodes(orchestrator: Orchestrator) -> Response:
+    """Ask all shards, because a request id does not say to which of them its instance belongs."""
+    calls = (orchestrator.json(shard) for shard in orchestrator.map.shards)
+    results = await asyncio.gather(*calls, return_exceptions=True)
+    known = (result for result in results if isinstance(result, dict) and result["Outcome"] != UNKNOWN)
+    return json_response(next(known, {"Outcome": UNKNOWN}))
+
+
+def hilo(orchestrator: Orchestrator) -> Reply:
+    return orchestrator.forward(orchestrator.map.shard_of(ID_PREFIX + orchestrator.request.text("tag")))
+
+
+# ---------------------------------------------------------------- operations
+
+
+async def operation(orchestrator: Orchestrator) -> Answer:
+    """Read or cancel an operation on the node that runs it. That may be any node with an instance of any group."""
+    request = orchestrator.request
+    id = operations.operation_id(request)
+    kills = request.method == "POST"
+    if (here := request.server.sharding.operations_with(request.database_name, id)) is not None:
+        operations.own_id(request, here)
+        return _operation_response(serve_operation_of(here, id, kills))
+    network = orchestrator.shards.network
+    instances = {
+        node: Instance.of(group, node)
+        for group in reversed(orchestrator.map.groups)
+        for node in database_topology.complete_copies(group.topology)
+        if node != network.node_tag and network.is_reachable(node)
+    }
+    for instance in instances.values():
+        try:
+            found = await network.send(instance, OPERATION_CALL, (id, False))
+        except PynoriError:
+            continue
+        if found is not None:
+            if not request.caller.may_follow(request.database_name, found[0]):
+                request.refuse(f"operation {id} was not started with this certificate")
+            return _operation_response(await network.send(instance, OPERATION_CALL, (id, True)) if kills else found)
+    return await orchestrator.send(orchestrator.any_shard())  # which says that there is none
+
+
+def serve_operation_of(found: Operations | None, id: int, kills: bool) -> tuple[str | None, bytes] | None:
+    """Return the owner of an operation and, unless it is to be cancelled, its state as JSON."""
+    if found is None:
+        return None
+    if kills:
+        found.kill(id)
+    return found.owner(id), b"" if kills else encode_json(found.state(id))
+
+
+def _operation_response(found: Sequence[Any] | None) -> Response:
+    assert found is not None
+    return Response(200, found[1]) if found[1] else Response(204)
+
+
+def register(server: Server) -> None:
+    def serve_operation(opened: OpenDatabase, id: int, kills: bool) -> tuple[str | None, bytes] | None:
+        return serve_operation_of(server.sharding.operations_with(opened.name, id), id, kills)
+
+    server.sharding.calls.register(OPERATION_CALL, serve_operation, Needs.OPEN)
+
+
+_TO_FIRST_DOCUMENT = own(to_first_document, "any shard")
+_HILO = own(hilo, "by id")
+_OPERATION = Rule(operation, "the shard that runs it", is_gated=False)
+
+RULES: Rules = {
+    "DELETE /attachments": by_id("id"),
+    "PUT /attachments": by_id("id"),
+    "DELETE /attachments/bulk": _TO_FIRST_DOCUMENT,
+    "POST /bulk_docs": own(batch, "any shard"),
+    "POST /bulk_docs/outcome": Rule(outcome, "the shard of the request id", is_gated=False),
+    "DELETE /cmpxchg": ANY_SHARD,
+    "GET /cmpxchg": ANY_SHARD,
+    "PUT /cmpxchg": ANY_SHARD,
+    "GET /debug/identities": ANY_SHARD,
+    "DELETE /docs": by_id("id"),
+    "PATCH /docs": by_id("id"),
+    "PUT /docs": own(put, "by id"),
+    "GET /hilo/next": _HILO,
+    "PUT /hilo/return": _HILO,
+    "POST /identity/next": ANY_SHARD,
+    "POST /identity/seed": ANY_SHARD,
+    "PATCH /json-patch": by_id("id"),
+    "POST /multi_get": HERE,
+    "POST /operations/kill": _OPERATION,
+    "GET /operations/next-operation-id": ANY_SHARD,
+    "GET /operations/state": _OPERATION,
+    "POST /timeseries": by_id("docid"),
+}

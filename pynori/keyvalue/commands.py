@@ -1,0 +1,180 @@
+"""The bytes of the commands, queries and outcomes of the state machine of keys. See FORMAT.md."""
+
+from __future__ import annotations
+
+import struct
+from typing import NamedTuple
+
+import msgspec
+
+from pynori.keyvalue.messages import Number
+
+# The first byte of a command.
+PUT, DELETE, BEGIN_RESTORE, LOAD, FINISH_RESTORE, CANCEL_RESTORE = 1, 2, 3, 4, 5, 6
+EXTENDED = 7  # a `Command` in MessagePack follows. Only nodes that know format 2 can apply it
+# Operation, whether there is a condition, sizes of key and idempotency key, time to live. Both keys, the condition and
+# the value follow.
+CHANGE_HEAD = struct.Struct("<BBHHQ")
+CONDITION = struct.Struct("<QQ")
+RESTORE_HEAD = struct.Struct("<BQ")  # operation, and the index of the restore's first entry
+FORGET = b"\1"  # after the head of a restore's last entry: drop the idempotency keys too. It needs format 2
+
+# The first byte of an outcome.
+FOUND, MISSING, MISMATCH, NO_VERSION = 0, 1, 2, 3
+LOCK_LOST, LEASE_LOST, TOO_MANY, QUEUED = 4, 5, 6, 7
+OUTCOME = struct.Struct("<BQQ")  # status, term, index
+_NUMBERED_OUTCOME = struct.Struct("<BQQQ")
+RECORD = struct.Struct("<QQQ")  # what is stored before a value: term, index, and when it expires
+
+GET = ord("g")  # the first byte of a query for the key that follows; all other queries are MessagePack arrays
+ALL_NAMESPACES = b"\0"  # as the namespace of a scan: list the namespaces instead of keys
+
+
+class Outcome(msgspec.Struct, gc=False):
+    """The outcome of a `Command`. FORMAT.md says what `number` and `key` mean for each."""
+
+    status: int
+    term: int
+    index: int
+    number: int = 0
+    key: bytes = b""
+
+
+def pack_outcome(status: int, term: int, index: int, number: int, key: bytes = b"") -> bytes:
+    return _NUMBERED_OUTCOME.pack(status, term, index, number) + key
+
+
+def unpack_outcome(data: bytes) -> Outcome:
+    if len(data) == OUTCOME.size:
+        return Outcome(*OUTCOME.unpack(data))
+    status, term, index, number = _NUMBERED_OUTCOME.unpack_from(data)
+    return Outcome(status, term, index, number, data[_NUMBERED_OUTCOME.size :])
+
+
+class Condition(msgspec.Struct, array_like=True, gc=False):
+    """All that is set must hold. The version (0, 0) means that the key does not exist."""
+
+    key: bytes
+    version: tuple[int, int] | None = None
+    value: bytes | None = None
+    must_exist: bool = False
+    lock_token: int = 0
+
+
+class Write(NamedTuple):
+    """A put of a transaction. It has a TTL or a lease, or neither."""
+
+    key: bytes
+    value: bytes
+    ttl_ms: int = 0
+    lease: int = 0
+
+
+class Command(msgspec.Struct, array_like=True, gc=False):
+    """A change within a namespace; the empty one is the hashed key space."""
+
+    namespace: bytes
+    idempotency_key: bytes
+
+
+class Transaction(Command, tag=1):
+    """With `is_partial`, it deletes as much of its one prefix as it may, beginning after `start_after`."""
+
+    conditions: list[Condition] = []
+    puts: list[Write] = []
+    deletes: list[bytes] = []
+    prefixes: list[bytes] = []
+    is_partial: bool = False
+    start_after: bytes = b""
+
+
+class GrantLease(Command, tag=2):
+    lease: int
+    ttl_ms: int
+
+
+class RenewLease(Command, tag=3):
+    lease: int
+
+
+class RevokeLease(Command, tag=4):
+    lease: int
+
+
+class AcquireLock(Command, tag=5):
+    """`holder` is a number that the client has drawn. A renewal neither takes a free lock nor waits."""
+
+    key: bytes
+    holder: int
+    value: bytes
+    ttl_ms: int
+    may_wait: bool
+    is_renewal: bool
+
+
+class ReleaseLock(Command, tag=6):
+    key: bytes
+    holder: int
+
+
+AnyCommand = Transaction | GrantLease | RenewLease | RevokeLease | AcquireLock | ReleaseLock
+
+
+class _Query(msgspec.Struct, array_like=True):
+    pass
+
+
+class PositionQuery(_Query, tag=1):
+    """The applied index."""
+
+
+class ScanQuery(_Query, tag=2):
+    """Up to `count` keys and about `size_bytes`. Values above `value_size_bytes` are left out."""
+
+    prefix: bytes
+    after: bytes | None
+    count: Number
+    size_bytes: Number
+    value_size_bytes: Number
+    namespace: bytes = b""
+
+
+class ChangesQuery(_Query, tag=3):
+    """With a term, the entry at `after` must have it. Version 0.2.0 ignores the term."""
+
+    after: Number
+    prefix: bytes
+    term: int = 0
+
+
+class ExportQuery(_Query, tag=4):
+    """A part of an export; without a number, its end."""
+
+    export: Number
+    number: Number | None
+
+
+class ReadQuery(_Query, tag=5):
+    """Several keys of a namespace at one instant."""
+
+    namespace: bytes
+    keys: list[bytes]
+
+
+class ListQuery(_Query, tag=6):
+    """A page of a namespace, as the encoded entries of a gRPC response."""
+
+    namespace: bytes
+    prefix: bytes
+    after: bytes | None
+    count: Number
+    keys_only: bool
+
+
+AnyQuery = PositionQuery | ScanQuery | ChangesQuery | ExportQuery | ReadQuery | ListQuery
+Item = tuple[bytes, bytes, Number, Number, Number]  # of an export: key, value, term, index, time to live
+
+encode = msgspec.msgpack.Encoder().encode
+decode_command = msgspec.msgpack.Decoder(AnyCommand).decode
+decode_query = msgspec.msgpack.Decoder(AnyQuery).decode
+decode_items = msgspec.msgpack.Decoder(list[Item]).decode

@@ -1,0 +1,37 @@
+"""Lets shard time pass in the log, for a state machine that waits for it: the leader appends an empty entry."""
+
+from __future__ import annotations
+
+from pynori_core.shards import EMPTY
+
+from pynori import limits
+from pynori.keyvalue.node import Node
+
+
+class Deadlines:
+    def __init__(self, node: Node) -> None:
+        self._node, self._engine = node, node.engine
+        self._entries: dict[int, tuple[int, int, int]] = {}  # by shard: term, index and shard time of the last one
+        self._stored_at = node.loop.time()
+
+    def tick(self, now: float) -> bool:
+        """Returns whether an entry was appended. A shard gets one in SHARD_EXPIRY_MS, unless that has left work."""
+        node, engine, now_ms, has_appended = self._node, self._engine, int(now * 1_000), False
+        for shard, due in node.machine.due.items() if not engine.is_stalled else ():
+            group = node.groups[shard]
+            if not group.is_leader or due > (stamp := now_ms + group.clock_offset) or group.transferee:
+                continue
+            term, index, last = self._entries.get(shard, (0, 0, 0))
+            if term != group.term or (
+                group.applied >= index and (due <= last or stamp - last > limits.SHARD_EXPIRY_MS)
+            ):
+                self._entries[shard] = (group.term, engine.propose(group, EMPTY, b""), stamp)
+                has_appended = True
+        return has_appended
+
+    def sweep(self, now: float) -> None:
+        """Store the shard times now and then, so that a start without a trusted clock loses little of them."""
+        if now - self._stored_at > limits.SHARD_TIME_STORE_MS / 1_000:
+            self._stored_at = now
+            for shard in self._node.machine.due:
+                self._engine.touch(self._node.groups[shard])

@@ -1,0 +1,162 @@
+"""The disk of a host: the log-structured stores of an environment of its own.
+
+Writes go to memory on the event loop. A sync runs on a thread of the engine, which wakes the loop through an eventfd.
+When compaction falls behind, syncs are reported later and later, so that callers slow down before writes must stop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+from pynori_core.base import DiskError, DiskFull, EngineError, Poisoned, UnknownOutcome
+from pynori_core.lsm import Batch, Scan, Stores
+from pynori_core.shards import Syncs
+from pynori_core.storage import Env
+
+from pynori import limits
+from pynori.cluster.consensus.store import encrypt_store
+from pynori.keyvalue.replicas import NODE_STORE
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from pynori.runtime.files.replacement import finish_replacement
+from pynori.security.keys import Key
+
+_ROUND_KEY = b"sync"
+_PRESSURE_STALL = 1_000
+
+
+class LsmDisk:
+    """round_number: of the last durable sync; it rises across restarts. `on_durable` hears each before the host."""
+
+    def __init__(self, env: Env, lsm: Stores) -> None:
+        self.env, self.lsm = env, lsm
+        self.batch = Batch()
+        self.get = lsm.get
+        self.peek = partial(lsm.get, wait=False)
+        self.round_number = int.from_bytes(lsm.get(NODE_STORE, _ROUND_KEY) or b"", "little")
+        self.on_durable: Callable[[int], object] = lambda number: None
+        self._descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
+        self.syncs = Syncs(lsm, self._descriptor)
+        self._synced: Callable[[EngineError | None], None] = lambda error: None
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._warming: set[asyncio.Future[bytes | None]] = set()
+        self._is_closed = False
+
+    @classmethod
+    def open(cls, directory: Path | None, key: Key | None = None, **options: int) -> LsmDisk:
+        """Open the stores in `directory`, or create them; None: in memory. options: of `Stores`. Blocks.
+
+        With a key, files that are in the clear are first replaced with an encrypted copy.
+        """
+        if directory is not None and directory.exists():
+            finish_replacement(directory)
+            if key is not None:
+                encrypt_store(directory, key, _copy)
+        if directory is None:
+            env = Env.create(None)
+        else:
+            env = (Env.open if directory.exists() else Env.create)(str(directory), key=key)
+        with contextlib.ExitStack() as opened:
+            opened.callback(env.close)
+            disk = cls(env, opened.enter_context(Stores(env, **options)))
+            opened.pop_all()
+        return disk
+
+    def write(self) -> None:
+        self.lsm.write(self.batch, sync=False, wait=False)
+        self.batch.clear()
+
+    def listen(self, synced: Callable[[EngineError | None], None]) -> None:
+        self._synced, self._loop = synced, asyncio.get_running_loop()
+        self._loop.add_reader(self._descriptor, self._woken)
+
+    def sync(self) -> None:
+        assert self._loop is not None
+        self.batch.put(NODE_STORE, _ROUND_KEY, (self.round_number + 1).to_bytes(8, "little"))
+        try:
+            position = self.lsm.write(self.batch, sync=False, wait=False)
+        except EngineError as error:
+            self._loop.call_soon(self._synced, error)
+            return
+        self.batch.clear()
+        self.syncs.start(position)
+
+    def _woken(self) -> None:
+        assert self._loop is not None
+        os.eventfd_read(self._descriptor)
+        if (failure := self.syncs.take_failure()) is not None:
+            self._synced(failure)
+            return
+        self.round_number += 1
+        self.on_durable(self.round_number)
+        if pressure := self.syncs.pressure():
+            self._loop.call_later(
+                limits.SHARD_THROTTLE_MS / 1_000 * (pressure / _PRESSURE_STALL) ** 2, self._synced, None
+            )
+        else:
+            self._synced(None)
+
+    def is_stalled(self) -> bool:
+        return self.syncs.pressure() >= _PRESSURE_STALL
+
+    def warm(self, store: int, key: bytes, then: Callable[[], object]) -> None:
+        def fetched(future: asyncio.Future[bytes | None]) -> None:
+            self._warming.discard(future)
+            if future.cancelled() or self._is_closed:
+                return
+            future.exception()  # `then` meets it again
+            peek, self.peek = self.peek, partial(self.lsm.get)
+            try:
+                then()
+            finally:
+                self.peek = peek
+
+        assert self._loop is not None
+        future = self._loop.run_in_executor(None, self.lsm.get, store, key)
+        self._warming.add(future)
+        future.add_done_callback(fetched)
+
+    def scan(self, store: int, start: bytes, end: bytes, *, reverse: bool = False) -> Scan:
+        return self.lsm.scan(store, start, end, reverse=reverse)
+
+    async def close(self) -> None:
+        """After its host is closed."""
+        if self._is_closed:
+            return
+        self._is_closed = True
+        if self._loop is not None:
+            self._loop.remove_reader(self._descriptor)
+        if self._warming:
+            await asyncio.wait(self._warming)
+        await asyncio.get_running_loop().run_in_executor(None, self._close)
+
+    def _close(self) -> None:
+        self.syncs.close()
+        os.close(self._descriptor)
+        for each in (self.lsm, self.env):
+            with contextlib.suppress(DiskError, DiskFull, Poisoned, UnknownOutcome):  # what was promised is durable
+                each.close()
+
+
+def _copy(directory: Path, copy: Path, key: Key) -> None:
+    with (
+        Env.open(str(directory)) as old_env,
+        Stores(old_env) as old,
+        Env.create(str(copy), key=key) as new_env,
+        Stores(new_env) as new,
+    ):
+        batch, size_bytes = Batch(), 0
+        for store in old.stores():
+            with old.scan(store) as cursor:
+                for name, value, _ in cursor:
+                    batch.put(store, name, value)
+                    size_bytes += len(name) + len(value) + limits.SHARD_ITEM_OVERHEAD_BYTES
+                    if size_bytes >= limits.SHARD_PART_SIZE_BYTES:
+                        new.write(batch, sync=False)
+                        batch, size_bytes = Batch(), 0
+        new.write(batch)
+        new.flush()  # or the first start would replay a long journal

@@ -1,0 +1,97 @@
+"""The export of one shard as of one instant, and its replacement by such parts. Both work from any node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pynori_core.shards import GROW, READ, SHRINK, Engine, result_of
+
+from pynori import limits
+from pynori.errors import InvalidArgument, OperationFailed, PynoriError
+from pynori.keyvalue import commands
+from pynori.keyvalue.commands import RESTORE_HEAD, ExportQuery
+from pynori.keyvalue.parts import check_part, items_of
+
+__all__ = ["Export", "Restore", "items_of"]
+
+_WAIT_S = limits.KV_TIMEOUT_MS_MAX / 1_000
+
+
+class Export:
+    """Delivers one part for each call of `next`, and None after the last."""
+
+    def __init__(
+        self, engine: Engine, shard: int, number: int, deliver: Callable[[bytes | PynoriError | None], object]
+    ) -> None:
+        self._engine, self._shard, self._number, self._deliver = engine, shard, number, deliver
+        self._next = 0
+        self._is_over = False
+
+    def next(self) -> None:
+        query = commands.encode(ExportQuery(self._number, self._next))
+        self._next += 1
+        self._engine.submit(self._shard, READ, query, self._take, bytes, _WAIT_S)
+
+    def _take(self, part: bytes | PynoriError) -> None:
+        if self._is_over:
+            return
+        if isinstance(part, PynoriError) or not part:
+            self.cancel()
+        self._deliver(part or None)
+
+    def cancel(self) -> None:
+        if not self._is_over and self._next:
+            query = commands.encode(ExportQuery(self._number, None))
+            self._engine.submit(self._shard, READ, query, lambda outcome: None, bytes, _WAIT_S)
+        self._is_over = True
+
+
+class Restore:
+    """Loads parts through the log beside the shard's keys, and then switches to them with one entry."""
+
+    def __init__(
+        self, engine: Engine, shard: int, read: Callable[[Callable[[bytes | None], None]], object],
+        done: Callable[[PynoriError | None], object], forgets: bool,
+    ) -> None:  # fmt: skip
+        self._engine, self._shard, self._read, self._done = engine, shard, read, done
+        self._forgets = forgets
+        self._begun = 0
+
+    def start(self) -> None:
+        self._submit(commands.BEGIN_RESTORE, b"", self._loaded)
+
+    def _submit(self, operation: int, part: bytes, then: Callable[[int], None]) -> None:
+        def take(outcome: bytes | PynoriError) -> None:
+            if isinstance(outcome, PynoriError):
+                self._fail(outcome)
+            elif outcome[0] != commands.FOUND:
+                self._done(OperationFailed(f"another restore of shard {self._shard} has begun"))
+            else:
+                then(result_of(outcome).index)
+
+        self._engine.submit(self._shard, GROW, RESTORE_HEAD.pack(operation, self._begun) + part, take, bytes, _WAIT_S)
+
+    def _loaded(self, index: int) -> None:
+        self._begun = self._begun or index
+        self._read(self._give)
+
+    def _give(self, part: bytes | None) -> None:
+        if part is None:
+            option = commands.FORGET if self._forgets else b""
+            self._submit(commands.FINISH_RESTORE, option, lambda index: self._finish())
+            return
+        try:
+            check_part(part, self._shard, len(self._engine.groups))
+        except InvalidArgument as error:
+            self._fail(error)
+            return
+        self._submit(commands.LOAD, part, self._loaded)
+
+    def _finish(self) -> None:
+        self._done(None)
+
+    def _fail(self, error: PynoriError) -> None:
+        if self._begun:
+            command = RESTORE_HEAD.pack(commands.CANCEL_RESTORE, self._begun)
+            self._engine.submit(self._shard, SHRINK, command, lambda outcome: None, bytes, _WAIT_S)
+        self._done(error)

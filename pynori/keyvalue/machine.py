@@ -1,0 +1,292 @@
+"""The state machine of keys: it applies each entry to a shard's store, and serves queries from it. See FORMAT.md.
+
+Everything is decided by the entry: conditions, idempotency keys and expiration depend only on the state before it and
+on its shard time. Shard time is not the time of day. A leader carries it on with its monotonic clock, so no skew or
+jump makes a key expire early.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from pynori_core.shards import EMPTY, Engine, Group
+
+from pynori import limits
+from pynori.errors import HistoryGone, InvalidArgument, Unavailable
+from pynori.keyvalue import commands, expiration, leases, locks, transactions
+from pynori.keyvalue.commands import (
+    CHANGE_HEAD,
+    CONDITION,
+    DELETE,
+    FOUND,
+    MISMATCH,
+    MISSING,
+    NO_VERSION,
+    OUTCOME,
+    RECORD,
+    ChangesQuery,
+    ExportQuery,
+    ListQuery,
+    PositionQuery,
+    ReadQuery,
+    ScanQuery,
+)
+from pynori.keyvalue.events import changes_key, read_events
+from pynori.keyvalue.node import ENTRY
+from pynori.keyvalue.parts import Cutter, load_part
+from pynori.keyvalue.queries import Reader
+from pynori.keyvalue.records import (
+    EXPIRY_INDEXES,
+    HASHED_KEYS,
+    RECORDS,
+    STATE_KEY,
+    Draft,
+    ShardState,
+    expiry_name,
+    prefix_end,
+)
+from pynori.keyvalue.types import Disk, Scheduler
+
+_IDEMPOTENCY = b"i"
+_KEY_AT = ENTRY.size + CHANGE_HEAD.size
+_unpack_change = struct.Struct(ENTRY.format + CHANGE_HEAD.format[1:]).unpack_from
+_pack_record, _unpack_record = RECORD.pack, RECORD.unpack_from
+_COMMANDS: dict[type[commands.Command], Callable[[Draft, Any], bytes | None]] = {
+    commands.Transaction: transactions.apply,
+    commands.GrantLease: leases.grant,
+    commands.RenewLease: leases.renew,
+    commands.RevokeLease: leases.revoke,
+    commands.AcquireLock: locks.acquire,
+    commands.ReleaseLock: locks.release,
+}
+
+
+@dataclass(slots=True)
+class _Export:
+    cutter: Cutter
+    used_at: float = 0.0
+    number: int = -1  # of `part`, which is kept in case the query is repeated
+    part: bytes = b""
+
+
+class KeyMachine:
+    def __init__(self) -> None:
+        self.due: dict[int, int] = {}
+        self._exports: dict[int, _Export] = {}
+
+    def attach(self, engine: Engine, disk: Disk, loop: Scheduler) -> None:
+        self._engine, self._disk, self._loop = engine, disk, loop
+        self._batch, self._put, self._settle = disk.batch, disk.batch.put, engine.settle
+
+    def _get(self, group: Group, key: bytes) -> bytes | None:
+        self._settle()
+        return self._disk.get(group.store, key)
+
+    def _state(self, group: Group) -> ShardState:
+        state = group.state = ShardState(self._get(group, STATE_KEY))
+        if state.due:
+            self.due[group.shard] = state.due
+        return state
+
+    def _save(self, group: Group, state: ShardState) -> None:
+        self._put(group.store, STATE_KEY, state.pack())
+        if state.due:
+            self.due[group.shard] = state.due
+        else:
+            self.due.pop(group.shard, None)
+
+    def _draft(self, group: Group, index: int, entry: bytes) -> Draft:
+        term, stamp, _, _ = ENTRY.unpack_from(entry)
+        self._settle()
+        return Draft(self._disk, group, term, index, stamp)
+
+    def _write(self, group: Group, state: ShardState, draft: Draft) -> None:
+        draft.write()
+        if draft.changes:
+            self._engine.annotate(group, changes_key(draft.index), commands.encode(draft.changes))
+        if draft.due != state.due:
+            state.due = draft.due
+            self._save(group, state)
+
+    # ------------------------------------------------------------ commands
+
+    def apply(self, group: Group, index: int, entry: bytes) -> bytes | None:
+        state: ShardState = group.state or self._state(group)
+        if entry[ENTRY.size - 1] == EMPTY:
+            return self._expire(group, state, index, entry)
+        if entry[ENTRY.size] == commands.EXTENDED:
+            return self._command(group, state, index, entry)
+        if entry[ENTRY.size] > DELETE:
+            return self._restore(group, state, index, entry)
+        return self._change(group, state, index, entry)
+
+    def _command(self, group: Group, state: ShardState, index: int, entry: bytes) -> bytes | None:
+        command = commands.decode_command(entry[ENTRY.size + 1 :])
+        name = command.idempotency_key and bytes([commands.EXTENDED]) + command.idempotency_key
+        if name and (first := self._remembered(group, state, name)) is not None:
+            return first
+        draft = self._draft(group, index, entry)
+        outcome = _COMMANDS[type(command)](draft, command)
+        if name:
+            self._remember(group, state, name, outcome or OUTCOME.pack(FOUND, draft.term, index), draft.stamp, index)
+        self._write(group, state, draft)
+        return outcome
+
+    def _change(self, group: Group, state: ShardState, index: int, entry: bytes) -> bytes | None:
+        """Put or delete a hashed key."""
+        term, stamp, _, _, operation, has_condition, key_size, idempotency_size, ttl_ms = _unpack_change(entry)
+        end = _KEY_AT + key_size + idempotency_size
+        key, outcome, stored_expires, version = entry[_KEY_AT : _KEY_AT + key_size], None, 0, None
+        name = bytes([operation]) + key_size.to_bytes(2, "big") + entry[_KEY_AT:end]
+        if idempotency_size and (first := self._remembered(group, state, name)) is not None:
+            return first
+        if has_condition or ttl_ms or operation == DELETE:
+            if (record := self._get(group, HASHED_KEYS[state.side] + key)) is not None:
+                stored_term, stored_index, stored_expires = _unpack_record(record)
+                if not 0 < stored_expires <= stamp:
+                    version = (stored_term, stored_index) if stored_index else state.restored
+            if has_condition and CONDITION.unpack_from(entry, end) != (version or (0, 0)):
+                outcome = OUTCOME.pack(MISMATCH, *version) if version else OUTCOME.pack(NO_VERSION, 0, 0)
+            elif operation == DELETE and version is None:
+                outcome = OUTCOME.pack(MISSING, term, index)
+        deletion = None
+        if operation == DELETE and outcome is None:
+            deletion = self._draft(group, index, entry)
+            locks.delete_key(deletion, b"", key)
+        if idempotency_size:
+            self._remember(group, state, name, outcome or OUTCOME.pack(FOUND, term, index), stamp, index)
+        if outcome is not None:
+            return outcome
+        if deletion is not None:
+            self._write(group, state, deletion)
+            return None
+        stored_name = HASHED_KEYS[state.side] + key
+        if stored_expires:
+            self._batch.delete(group.store, expiry_name(stored_name, stored_expires))
+        expires = ttl_ms and stamp + ttl_ms
+        value = entry[end + CONDITION.size * has_condition :]
+        self._put(group.store, stored_name, _pack_record(term, index, expires) + value)
+        if expires:
+            self._put(group.store, expiry_name(stored_name, expires), b"")
+        if expires and not 0 < state.due <= expires:
+            state.due = expires
+            self._save(group, state)
+        return None
+
+    def _remembered(self, group: Group, state: ShardState, name: bytes) -> bytes | None:
+        if not state.generation:
+            return None
+        first = self._get(group, _generation_key(state.generation) + name)
+        if first is None and state.generation > 1:
+            return self._disk.get(group.store, _generation_key(state.generation - 1) + name)
+        return first
+
+    def _remember(self, group: Group, state: ShardState, name: bytes, outcome: bytes, stamp: int, index: int) -> None:
+        if stamp > state.generation_stamp_max or index > state.generation_index_max:
+            if state.generation > 1:
+                self._batch.delete_range(group.store, _IDEMPOTENCY, _generation_key(state.generation))
+            state.generation += 1
+            state.generation_stamp_max = stamp + limits.KV_IDEMPOTENCY_MS
+            state.generation_index_max = index + limits.KV_IDEMPOTENCY_WRITES
+            self._save(group, state)
+        self._put(group.store, _generation_key(state.generation) + name, outcome)
+
+    def _expire(self, group: Group, state: ShardState, index: int, entry: bytes) -> bytes | None:
+        """Delete what has expired, and return the hashed keys among it, for watches."""
+        if not 0 < state.due <= ENTRY.unpack_from(entry)[1]:
+            return None
+        draft = self._draft(group, index, entry)
+        expired_keys = expiration.expire(draft)
+        self._write(group, state, draft)
+        return commands.encode(expired_keys) if expired_keys else None
+
+    def _restore(self, group: Group, state: ShardState, index: int, entry: bytes) -> bytes | None:
+        """Begin to fill the other side, add keys to it, or switch to it."""
+        term, stamp, _, _ = ENTRY.unpack_from(entry)
+        operation, begun = commands.RESTORE_HEAD.unpack_from(entry, ENTRY.size)
+        spare = 1 - state.side
+        if operation != commands.BEGIN_RESTORE and begun != state.loading:
+            return OUTCOME.pack(MISMATCH, 0, 0)
+        if operation == commands.LOAD:
+            self._settle()
+            draft = Draft(self._disk, group, 0, 0, stamp)
+            draft.side = spare
+            load_part(draft, entry[ENTRY.size + commands.RESTORE_HEAD.size :])
+            draft.write()
+            return None
+        if operation == commands.FINISH_RESTORE:
+            state.side, spare, state.restored, state.due = spare, state.side, (term, index), 1
+            if entry[ENTRY.size + commands.RESTORE_HEAD.size :] == commands.FORGET:
+                self._batch.delete_range(group.store, _IDEMPOTENCY, prefix_end(_IDEMPOTENCY))
+        state.loading = index if operation == commands.BEGIN_RESTORE else 0
+        for table in (HASHED_KEYS[spare], RECORDS[spare]):
+            for prefix in (table, EXPIRY_INDEXES[table]):
+                self._batch.delete_range(group.store, prefix, prefix_end(prefix))
+        self._save(group, state)
+        return None
+
+    # ------------------------------------------------------------ queries
+
+    def query(self, group: Group, query: bytes, now: int, is_stale: bool) -> bytes | None:
+        if group.state is None:
+            self._state(group)
+        self._settle()
+        reader = Reader(self._disk, group, now, is_stale)
+        if query[0] == commands.GET:
+            return reader.get(b"", query[1:])
+        match decoded := commands.decode_query(query):
+            case ScanQuery(namespace=commands.ALL_NAMESPACES):
+                return reader.list_namespaces(decoded)
+            case ScanQuery():
+                return reader.scan(decoded)
+            case ListQuery():
+                return reader.encode_page(decoded)
+            case ReadQuery():
+                return reader.read(decoded)
+            case ChangesQuery():
+                self._check_term(group, decoded)
+                return read_events(self._engine, self._disk, group, decoded)
+            case ExportQuery():
+                return self._export(group, decoded, now)
+            case PositionQuery():
+                return commands.encode(group.applied)
+
+    def _check_term(self, group: Group, query: ChangesQuery) -> None:
+        if query.term and self._engine.term_at(group, query.after) not in (-1, query.term):
+            raise HistoryGone(
+                f"shard {group.shard} has never had the version {query.term}-{query.after}. It may be from before a"
+                " restore or a loss of data. Read the keys again, and watch from there."
+            )
+
+    def _export(self, group: Group, query: ExportQuery, now: int) -> bytes:
+        export = self._exports.get(query.export)
+        if query.number is None:
+            if export is not None:
+                self._exports.pop(query.export).cutter.close()
+            return b""
+        if export is None:
+            if query.number:
+                raise Unavailable(
+                    f"the export of shard {group.shard} has lost its leader or waited too long. Try again."
+                )
+            if len(self._exports) >= limits.KV_EXPORTS_MAX:
+                raise Unavailable(f"a node runs at most {limits.KV_EXPORTS_MAX} exports at once. Try again.")
+            export = self._exports[query.export] = _Export(Cutter(self._disk, group, now))
+        export.used_at = self._loop.time()
+        if query.number == export.number + 1:
+            export.number, export.part = query.number, export.cutter.next_part()
+        elif query.number != export.number:
+            raise InvalidArgument(f"the next part of the export is {export.number + 1}, got {query.number}")
+        return export.part
+
+    def sweep(self, is_closing: bool) -> None:
+        for number, export in list(self._exports.items()):
+            if is_closing or self._loop.time() - export.used_at > limits.KV_EXPORT_IDLE_MS / 1_000:
+                self._exports.pop(number).cutter.close()
+
+
+def _generation_key(generation: int) -> bytes:
+    return _IDEMPOTENCY + generation.to_bytes(4, "big")

@@ -1,0 +1,229 @@
+"""Brings the membership and the leader of each shard to what the placement says.
+
+The leader makes one change at a time: it adds a learner, promotes it once it has caught up, hands the lead over if it
+is to leave itself, and removes a voter. So a shard never has fewer voters than it should. A node deletes its replica
+only after the leader has confirmed that it is not a member, and the leader does so only when that is durable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+
+import msgspec
+from pynori_core.shards import CHANGE, IS_LOW, IS_UNFIT, Follower, Group
+
+from pynori import limits
+from pynori.cluster.raft.membership import (
+    ChangeKind,
+    MembershipChange,
+    NodeChange,
+    apply_change,
+    decode_change,
+    encode_change,
+)
+from pynori.cluster.raft.types import EntryKind
+from pynori.errors import OperationFailed, PynoriError
+from pynori.keyvalue.node import ENTRY, Node, is_healthy
+from pynori.keyvalue.replicas import Replicas
+from pynori.keyvalue.roles import Roles
+from pynori.keyvalue.snapshots import Snapshots
+from pynori.keyvalue.types import Members
+
+_TERM_MAX = 2**52  # terms must stay exact in JSON
+_CHECKS_MAX = 64  # questions about shards that are not where they belong, at once
+
+
+class Moves:
+    def __init__(self, node: Node, replicas: Replicas, roles: Roles, snapshots: Snapshots) -> None:
+        self._node, self._engine, self._replicas = node, node.engine, replicas
+        self._roles, self._snapshots = roles, snapshots
+        self._unsettled: dict[int, float] = {}  # shards whose members differ from the placement; when to ask next
+        self._checking: set[int] = set()
+        self.moving: set[int] = set()
+        self._changes: dict[int, tuple[int, int]] = {}  # by shard, term and index of the last change proposed here
+        self.pinned: dict[int, tuple[int, tuple[int, ...]]] = {}  # by shard: the term, and the replicas then
+        self._unsynced: dict[int, list[frozenset[int]]] = {}  # by shard, the voters before each change not yet synced
+
+    def look(self, shard: int) -> None:
+        """Its membership or its placement has changed."""
+        membership, wanted = self._replicas.membership(shard), self._node.placement.replicas[shard]
+        is_settled = not membership.learners and membership.voters == set(wanted) and self._node.id in wanted
+        if is_settled or not wanted or not membership.voters:
+            self._unsettled.pop(shard, None)
+            self.moving.discard(shard)
+        else:
+            self._unsettled.setdefault(shard, 0.0)
+
+    def inspect(self, group: Group, query: bytes) -> bytes:
+        node, membership = self._node, group.membership
+        wanted, least_term = int.from_bytes(query[:8], "little"), int.from_bytes(query[8:], "little")
+        if least_term > _TERM_MAX:
+            raise OperationFailed(f"a shard can skip to a term of at most {_TERM_MAX}, got {least_term}")
+        if least_term > group.term:  # not now, since the engine is going through the leader's reads
+            node.loop.call_soon(partial(self._roles.skip_to_term, group, least_term))
+        if wanted and wanted not in membership.voters:
+            name = node.name_of(wanted)
+            raise OperationFailed(f"the leader of shard {group.shard} must be one of its voters, got node {name}")
+        if wanted == node.id:
+            self.pin(group, group.term)
+        elif wanted:
+            self._roles.hand_over(group, wanted, is_pinned=True)
+        # A power cut could make a removed voter needed again, so it counts as a learner and keeps its replica.
+        recent_voters = frozenset().union(*self._unsynced.get(group.shard, ()))
+        learners = tuple(sorted(membership.learners | (recent_voters - membership.voters)))
+        voters = tuple(sorted(membership.voters))
+        return msgspec.msgpack.encode(Members(node.id, voters, learners, group.applied, group.term))
+
+    def pin(self, group: Group, term: int) -> None:
+        self.pinned[group.shard] = (term, self._node.placement.replicas[group.shard])
+
+    # ------------------------------------------------------------ membership
+
+    def apply(self, group: Group, entry: bytes) -> None:
+        """Apply the entry of a membership change."""
+        change = decode_change(EntryKind.CHANGE, entry[ENTRY.size :])
+        earlier_voters = group.membership.voters
+        self._replicas.set_membership(group, apply_change(group.membership, change))
+        self._replicas.save(group)
+        self._unsynced.setdefault(group.shard, []).append(earlier_voters)
+        self._engine.after_sync(partial(self._note_synced, group.shard))
+        self.look(group.shard)
+        if not group.is_leader:
+            return
+        if self._node.id not in group.membership.voters:  # it was elected with its own removal in its log
+            for each in group.followers:
+                self._engine.send_heartbeat(each, 0)
+            self._roles.resign(group)
+            return
+        self._roles.set_followers(group)
+        if change.changes[0].kind == ChangeKind.ADD_LEARNER:
+            follower = self._roles.follower(group, change.changes[0].node_id)
+            assert follower is not None
+            self._roles.probe(follower)
+        if group.reads:
+            self._engine.ask_all(group)
+        self._engine.advance(group)  # the quorum may be smaller
+
+    def _note_synced(self, shard: int) -> None:
+        """Note that the oldest unsynced change of a shard is durable."""
+        del self._unsynced[shard][0]
+        if not self._unsynced[shard]:
+            del self._unsynced[shard]
+
+    def tick(self) -> None:
+        node = self._node
+        for shard in sorted(self.moving):
+            group = node.groups[shard]
+            if not group.is_leader or not self._advance(group):
+                self.moving.discard(shard)
+        for shard in self._unsettled if len(self.moving) < node.options.moves_max else ():
+            candidate = node.groups.get(shard)
+            if candidate is not None and candidate.is_leader and shard not in self.moving and self._advance(candidate):
+                self.moving.add(shard)
+                if len(self.moving) >= node.options.moves_max:
+                    break
+
+    def _advance(self, group: Group) -> bool:
+        """Take the next step of a move if it is due; returns whether the move can go on."""
+        node, membership, wanted = self._node, group.membership, self._node.placement.replicas[group.shard]
+        term, index = self._changes.get(group.shard, (0, 0))
+        if group.applied < max(group.lead_start, index if term == group.term else 0) or group.transferee:
+            return True
+        if self._engine.is_stalled:
+            return False
+        if spare := sorted(membership.learners.difference(wanted)):
+            return self._propose(group, ChangeKind.REMOVE, spare[0])
+        if missing := [each for each in wanted if each not in membership.voters]:
+            return any(self._add(group, each) for each in missing if node.is_up(each))
+        leaving = sorted(membership.voters.difference(wanted), key=lambda each: (each == node.id, node.is_up(each)))
+        if not leaving:
+            return False
+        if leaving[0] == node.id:
+            return self._hand_over_to_any(group, wanted, must_leave=True)
+        fit = 1 + sum(each.is_voter and each.peer.id != leaving[0] and _is_fit(each) for each in group.followers)
+        if 2 * fit <= len(membership.voters) - 1:
+            return False
+        node.counters["moves"] += 1
+        return self._propose(group, ChangeKind.REMOVE, leaving[0])
+
+    def _add(self, group: Group, node_id: int) -> bool:
+        follower = self._roles.follower(group, node_id)
+        if follower is None:
+            return self._propose(group, ChangeKind.ADD_LEARNER, node_id)
+        if not _is_fit(follower) or follower.is_spared or self._snapshots.has(follower):
+            return not follower.peer.flags & (IS_LOW | IS_UNFIT)
+        has_caught_up = follower.next > group.commit and follower.match >= self._changes.get(group.shard, (0, 0))[1]
+        return not has_caught_up or self._propose(group, ChangeKind.ADD_VOTER, node_id)
+
+    def _propose(self, group: Group, kind: ChangeKind, node_id: int) -> bool:
+        _, data = encode_change(MembershipChange((NodeChange(kind, node_id),), is_single=True))
+        self._changes[group.shard] = (group.term, self._engine.propose(group, CHANGE, data))
+        return True
+
+    # ------------------------------------------------------------ leaders, and replicas that have left
+
+    def hand_over(self, group: Group, node_id: int, must_leave: bool = False) -> bool:
+        """Hand the lead to a node if that is fit for it. With `must_leave`, its disk may be nearly full or stalled."""
+        node, follower = self._node, self._roles.follower(group, node_id)
+        is_kept = node.loop.time() < self._roles.kept_until.get(group.shard, 0.0)
+        if is_kept and not (node.is_leaving or node.is_sick):
+            return False
+        if follower is None or not _is_fit(follower) or not (must_leave or is_healthy(follower.peer)):
+            return False
+        return self._roles.hand_over(group, node_id)
+
+    def _hand_over_to_any(self, group: Group, node_ids: Sequence[int], must_leave: bool) -> bool:
+        """Try the healthy nodes in their order, and then, with `must_leave`, the others."""
+        if any(self.hand_over(group, node_id) for node_id in node_ids):
+            return True
+        return must_leave and any(self.hand_over(group, node_id, must_leave) for node_id in node_ids)
+
+    def give_away(self) -> None:
+        """Hand every lead to whoever can take it. A node that can still write does so only to a healthy majority."""
+        node = self._node
+        must_leave = node.is_leaving or node.failure is not None
+        for group in node.led():
+            if must_leave or node.has_healthy_majority(group.membership.voters):
+                order = (*node.placement.replicas[group.shard], *sorted(group.membership.voters))
+                self._hand_over_to_any(group, order, must_leave)
+
+    def sweep(self, now: float) -> None:
+        node = self._node
+        for shard, at in list(self._unsettled.items()):
+            group = node.groups.get(shard)
+            if len(self._checking) >= _CHECKS_MAX:
+                break
+            if at <= now and shard not in self._checking and not (group is not None and group.is_leader):
+                self._checking.add(shard)
+                node.members(shard, partial(self._checked, shard), 4 * node.election_s)
+
+    def balance(self, led: list[Group], now: float) -> None:
+        """Give leads back to the preferred nodes."""
+        node, count = self._node, 0
+        for group in led:
+            wanted = node.placement.replicas[group.shard]
+            if not wanted or wanted[0] == node.id or self.pinned.get(group.shard) == (group.term, wanted):
+                continue
+            is_steady = now - node.changed_at.get(wanted[0], node.started_at) > limits.SHARD_STEADY_MS / 1_000
+            if is_steady and group.shard not in self.moving and count < limits.SHARD_TRANSFERS_MAX:
+                count += self.hand_over(group, wanted[0])
+
+    def _checked(self, shard: int, members: Members | PynoriError) -> None:
+        """The question has woken the shard's leader, who moves it."""
+        node, group = self._node, self._node.groups[shard]
+        self._checking.discard(shard)
+        if shard in self._unsettled:
+            self._unsettled[shard] = node.loop.time() + node.jitter(limits.SHARD_CHECK_MS / 1_000)
+        if isinstance(members, PynoriError) or node.id in (*members.voters, *members.learners):
+            return
+        # A log that reaches further may have been added again since.
+        is_newer = (group.last_term, group.last) > (members.term, members.index)
+        if group.is_member and not (group.is_leader or is_newer or node.id in node.placement.replicas[shard]):
+            self._snapshots.forget(group)
+            self._replicas.delete(group)
+            self.look(shard)
+
+
+def _is_fit(follower: Follower) -> bool:
+    return not (follower.peer.is_down or follower.is_paused or follower.peer.flags & IS_UNFIT) and follower.match > 0

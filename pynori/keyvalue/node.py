@@ -1,0 +1,199 @@
+"""What all parts of one host share: its engine, its peers, the placement, and the groups that look for a leader."""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+
+import msgspec
+from pynori_core.shards import INSPECT, IS_LOW, IS_STALLED, IS_UNFIT, Engine, Group, Peer
+
+from pynori import limits
+from pynori.cluster.raft.types import Membership
+from pynori.errors import PynoriError
+from pynori.keyvalue import messages
+from pynori.keyvalue.callbacks import Callbacks
+from pynori.keyvalue.messages import AnyMessage, Hint
+from pynori.keyvalue.types import Disk, HostOptions, Machine, Members, Network, Placement, Scheduler
+from pynori.runtime.system.rand import Rand
+
+ENTRY = struct.Struct("<QQQB")  # the head of an entry: term, shard time, call id, kind
+NO_HINT = Hint(0, 0, 0)
+_SYNC_S_MAX = 2.0  # a sync that took longer was one of a full disk, or of a node that stood still
+_decode_members = msgspec.msgpack.Decoder(Members).decode
+
+
+def log_key(index: int) -> bytes:
+    return index.to_bytes(8, "big")
+
+
+def outcome_key(index: int) -> bytes:
+    return log_key(index) + b"o"
+
+
+def is_routed(group: Group) -> bool:
+    """Whether its calls have a leader to go to."""
+    return group.is_leader or (group.route is not None and not group.route.is_down)
+
+
+def is_healthy(peer: Peer) -> bool:
+    """Whether a peer is up, and its disk has room and takes entries."""
+    return not (peer.is_down or peer.flags & (IS_LOW | IS_STALLED))
+
+
+@dataclass(slots=True)
+class Search:
+    """A group looks for a leader. Its next step is due `at` that time."""
+
+    at: float
+    steps: int = 0
+
+
+class Node:
+    """This node's view of the others. Times are seconds of the event loop."""
+
+    def __init__(
+        self, node_id: int, placement: Placement, disk: Disk, network: Network, loop: Scheduler, rand: Rand,
+        wall_ms: Callable[[], int | None], options: HostOptions, machine: Machine, control: Callbacks,
+    ) -> None:  # fmt: skip
+        self.id, self.placement, self.disk, self.loop, self.rand = node_id, placement, disk, loop, rand
+        self.wall_ms, self.options, self.machine = wall_ms, options, machine
+        self.election_s = options.election_ms / 1_000
+        self.tick_s = self.election_s / limits.SHARD_ELECTION_TICKS
+        self.started_at = loop.time()
+        self.engine = Engine(
+            control, machine, disk, network, loop, len(placement.replicas), self.new_number(), limits.SHARD_CALLS_MAX,
+            limits.SHARD_CALLS_SIZE_BYTES_MAX,
+        )  # fmt: skip
+        self.groups: dict[int, Group] = {}  # the open ones
+        self.peers: dict[int, Peer] = {}
+        self.changed_at: dict[int, float] = {}  # by raft id, when a peer went down or came up
+        self.hints: dict[int, Hint] = {}  # of groups that are not open
+        self.searches: dict[int, Search] = {}
+        self.on_search: Callable[[], None] = lambda: None
+        self.counters: Counter[str] = Counter()
+        self.last_leaders: dict[int, int] = {}
+        self.leader_changes: Counter[int] = Counter()
+        self.has_new_leaders = False
+        self.name_of: Callable[[int], str] = str  # what operators call a node
+        self.low_disk = ""  # why this node takes no puts
+        self.has_lost_files = False  # whether that is the reason, and not a lack of space
+        self.waiting_at: dict[int, list[int]] = {}  # by peer, the shards that last waited for its lost files
+        # By led shard, while a peer is short of space: an index that too few voters with space have, and since when.
+        self.awaited: dict[int, tuple[int, float]] = {}
+        self.failure: PynoriError | None = None  # of the disk
+        self.is_leaving = False
+
+    def shards_waiting_for(self, peer: Peer) -> list[int]:
+        """Return the shards that wait for the lost files of a peer. Its flags show whether they still can."""
+        may_wait = peer.flags & IS_LOW and peer.flags & IS_UNFIT and not peer.is_down
+        return self.waiting_at.get(peer.id, []) if may_wait else []
+
+    def new_number(self) -> int:
+        """One that no other process draws, with room to count on from it."""
+        return (int.from_bytes(self.rand.random_bytes(8), "big") >> 2) + 1
+
+    def election_time_s(self) -> float:
+        """How long an election may take. It needs three syncs in a row, and each may wait for a running one."""
+        return self.election_s + 6 * min(self.engine.sync_s, _SYNC_S_MAX)
+
+    def jitter(self, duration_s: float) -> float:
+        """Between a duration and twice as much."""
+        return duration_s * (1 + self.rand.below(1_000) / 1_000)
+
+    def peer(self, node_id: int) -> Peer:
+        found = self.peers.get(node_id)
+        if found is None:
+            found = self.peers[node_id] = Peer(node_id, self.engine.session)
+        return found
+
+    def others(self) -> list[Peer]:
+        return [self.peer(each) for each in sorted(self.placement.nodes) if each != self.id]
+
+    def tell(self, peer: Peer, shard: int, message: AnyMessage) -> None:
+        self.engine.send_message(peer, shard, messages.encode(message))
+
+    def members(
+        self,
+        shard: int,
+        done: Callable[[Members | PynoriError], object],
+        timeout_s: float,
+        leader: int = 0,
+        least_term: int = 0,
+    ) -> None:
+        """Ask the leader for the membership, and also to hand over to `leader` or to skip to `least_term`, if given."""
+        query = leader.to_bytes(8, "little") + (least_term.to_bytes(8, "little") if least_term else b"")
+        self.engine.submit(shard, INSPECT, query, done, _decode_members, timeout_s)
+
+    def is_up(self, node_id: int) -> bool:
+        """Whether nothing speaks against it."""
+        peer = self.peers.get(node_id)
+        return peer is None or not peer.is_down
+
+    def has_quorum(self, membership: Membership) -> bool:
+        return 2 * sum(map(self.is_up, membership.voters)) > len(membership.voters)
+
+    @property
+    def is_sick(self) -> bool:
+        """Whether the disk of this node is nearly full, or takes no entries."""
+        return bool(self.low_disk) or self.engine.is_stalled
+
+    def has_healthy_majority(self, node_ids: Collection[int]) -> bool:
+        """Whether most of these nodes can store puts."""
+        count = sum(not self.is_sick if node_id == self.id else is_healthy(self.peer(node_id)) for node_id in node_ids)
+        return 2 * count > len(node_ids)
+
+    def awaited_s(self, shard: int) -> float:
+        """For how long the voters of a led shard that have disk space have been too few to store one of its entries."""
+        return self.loop.time() - self.awaited[shard][1] if shard in self.awaited else 0.0
+
+    def awaits_clock(self) -> bool:
+        """Whether the time of day is not known yet, but may soon be, since a node has only just started or returned."""
+        if self.wall_ms() is not None:
+            return False
+        changed_at = max([self.started_at, *self.changed_at.values()])
+        return self.loop.time() - changed_at < self.options.clock_wait_ms / 1_000
+
+    def led(self) -> list[Group]:
+        return [group for group in self.groups.values() if group.is_leader]
+
+    def hint(self, shard: int) -> Hint:
+        """What this node can say about the leader of a shard."""
+        group = self.groups.get(shard)
+        if group is None:
+            return self.hints.get(shard, NO_HINT)
+        if group.is_leader:
+            return Hint(self.id, group.term, group.commit)
+        leader = 0 if group.route is None or group.route.is_down else group.route.id
+        return Hint(leader, group.route_term if leader else max(group.route_term, group.term), group.commit)
+
+    def saw_leader(self, shard: int, leader: int) -> None:
+        self.has_new_leaders = True
+        if self.last_leaders.setdefault(shard, leader) != leader:
+            self.last_leaders[shard] = leader
+            self.leader_changes[shard] += 1
+
+    def seek(self, group: Group, delay_s: float = 0.0) -> None:
+        """Look for a leader, unless that is going on."""
+        if group.shard not in self.searches:
+            self.searches[group.shard] = Search(self.loop.time() + delay_s)
+            self.on_search()
+
+    def postpone(self, group: Group) -> None:
+        """Give an election that has begun its time."""
+        self.seek(group)
+        self.searches[group.shard].at = self.loop.time() + self.jitter(self.election_time_s())
+
+    def rank(self, group: Group, node_id: int = 0) -> int:
+        """How many live voters are preferred to a node as the leader; by default, to this one."""
+        voters, node_id = group.membership.voters, node_id or self.id
+        order = dict.fromkeys((*self.placement.replicas[group.shard], *sorted(voters)))
+        live = [each for each in order if each in voters and self.is_up(each)]
+        return live.index(node_id) if node_id in live else len(live)
+
+    def seek_in_turn(self, group: Group) -> None:
+        """All voters may have noticed the same at once: the preferred one goes first."""
+        if self.id in group.membership.voters and group.term:
+            self.seek(group, self.rank(group) * self.election_s / 2)

@@ -1,0 +1,234 @@
+"""The files of the replicas on one node: opening, truncating, replacing and deleting them. See FORMAT.md.
+
+Besides the engine, which appends, commits and applies, only this module moves the bounds of a log.
+
+A start reads one small record for each replica. A group is opened when something first touches it.
+
+A founder without a record has an empty log and the founders as its voters, as all founders had in the beginning. Any
+other node without a state is *blank*: it neither votes nor takes entries until it has got a snapshot. A deleted replica
+keeps its record, so that it is blank and not a founder again.
+"""
+
+from __future__ import annotations
+
+import struct
+from contextlib import closing
+from typing import NamedTuple
+
+import msgspec
+from pynori_core.base import CorruptError
+from pynori_core.shards import CHANGE, Group
+
+from pynori.cluster.raft.types import Membership
+from pynori.errors import CannotStart
+from pynori.keyvalue.messages import Position
+from pynori.keyvalue.node import ENTRY, Node, log_key
+
+FORMAT = 2  # the latest. Files keep format 1, which older versions can open, until `upgrade`
+NODE_STORE = 0
+_IDENTITY_KEY = b"identity"
+RECORD_PREFIX, PROGRESS_PREFIX = b"r", b"p"
+PROGRESS = struct.Struct("<5Q")
+
+
+class _Progress(NamedTuple):
+    """What changes with each applied entry."""
+
+    applied: int = 0
+    stamp: int = 0  # the shard time of that entry
+    shard_time: int = 0  # when this was written
+    wall_ms: int = 0  # the time of day then; 0: it was in doubt
+    log_bytes: int = 0
+
+
+class Record(msgspec.Struct, array_like=True):
+    """What changes seldom. side: which of the shard's two stores holds its state."""
+
+    term: int
+    vote: int
+    side: int
+    before: int
+    before_term: int
+    voters: list[int]
+    learners: list[int]
+
+
+_decode_record = msgspec.msgpack.Decoder(Record).decode
+_encode = msgspec.msgpack.Encoder().encode
+
+
+def spare_store(group: Group) -> int:
+    """Where a snapshot is collected."""
+    return 2 * group.log_store + 3 - group.store
+
+
+class Replicas:
+    def __init__(self, node: Node) -> None:
+        """Raises: CannotStart for files of another node or format."""
+        self._node, self._engine, self._disk = node, node.engine, node.disk
+        self._check_identity()
+        with closing(self._disk.scan(NODE_STORE, RECORD_PREFIX, b"s")) as cursor:
+            self.records = {int.from_bytes(key[1:], "big"): _decode_record(value) for key, value, _ in cursor}
+        self.unloaded: set[int] = set()  # open shards whose log and progress could not be read
+        self._stored_progress: dict[int, _Progress] = {}  # of groups that are not open
+
+    def _check_identity(self) -> None:
+        stored = self._disk.get(NODE_STORE, _IDENTITY_KEY)
+        if stored is None:
+            self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(self._identity(1)))
+            self._disk.write()
+        elif (found := msgspec.msgpack.decode(stored)) not in [self._identity(1), self._identity(FORMAT)]:
+            raise CannotStart(
+                f"the key-value files must have the format, node id and shard count {self._identity(FORMAT)}, got"
+                f" {found}. They belong to another node or a newer version; move them away to start without them."
+            )
+
+    def _identity(self, format: int) -> list[int]:
+        return [format, self._node.id, len(self._engine.groups)]
+
+    def upgrade(self) -> None:
+        """Mark the files as being of the latest format, so that older versions refuse them."""
+        self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(self._identity(FORMAT)))
+        self._engine.after_sync(lambda: None)
+
+    def membership(self, shard: int) -> Membership:
+        """Of a group, whether it is open or not."""
+        if (group := self._node.groups.get(shard)) is not None:
+            membership: Membership = group.membership
+            return membership
+        if (record := self.records.get(shard)) is not None:
+            return Membership(frozenset(record.voters), learners=frozenset(record.learners))
+        founders = self._node.placement.founders[shard]
+        return Membership(frozenset(founders if self._node.id in founders else ()))
+
+    def applied(self, shard: int) -> int:
+        """Of a group that is not open."""
+        return self._progress(shard).applied
+
+    def log_bytes(self, shard: int) -> int:
+        """Return the estimated size of a log, whether its group is open or not."""
+        group = self._node.groups.get(shard)
+        return self._progress(shard).log_bytes if group is None else group.log_bytes
+
+    def _progress(self, shard: int) -> _Progress:
+        if shard not in self._stored_progress:
+            stored = self._disk.get(NODE_STORE, PROGRESS_PREFIX + shard.to_bytes(2, "big"))
+            self._stored_progress[shard] = _Progress() if stored is None else _Progress(*PROGRESS.unpack(stored))
+        return self._stored_progress[shard]
+
+    def open(self, shard: int) -> Group:
+        node, record = self._node, self.records.get(shard)
+        group = Group(shard)
+        group.log_store = 1 + 3 * shard
+        group.store = group.log_store + 1
+        group.clock_offset = -int(node.started_at * 1_000)
+        self.set_membership(group, self.membership(shard))
+        node.groups[shard] = self._engine.groups[shard] = group
+        if record is not None:
+            group.term, group.vote, group.store = record.term, record.vote, group.store + record.side
+            group.before, group.before_term = record.before, record.before_term
+        return group
+
+    def load(self, group: Group) -> None:
+        """Read where the log and the state of a group that was just opened stand."""
+        if group.shard not in self.records:
+            return
+        self.unloaded.add(group.shard)
+        group.applied, group.stamp, now, wall_ms, group.log_bytes = self._progress(group.shard)
+        group.stored_wall_offset = wall_ms - now if wall_ms else 0
+        group.commit, group.last, group.last_term = group.applied, group.before, group.before_term
+        with closing(self._disk.scan(group.log_store, b"", b"", reverse=True)) as cursor:
+            for key, entry, _ in cursor:
+                if len(key) == 8:
+                    group.last = int.from_bytes(key, "big")
+                    group.last_term, stamp, _, _ = ENTRY.unpack_from(entry)
+                    now = max(now, stamp)
+                    break
+        group.term_start = group.last
+        group.clock_offset += now
+        if not group.before <= group.applied <= group.last:
+            raise CorruptError(f"shard {group.shard} has applied entry {group.applied}, which is not in its log")
+        self._recover_commit(group)
+        self.unloaded.remove(group.shard)
+
+    def _recover_commit(self, group: Group) -> None:
+        """Commit all changes of the membership in the log but the last.
+
+        A crash can keep entries and lose the applied index that was written just after them. The membership may then be
+        several changes old, and its majority need not overlap with the current one. A leader proposes a change only
+        when the one before it is committed, so the later change proves that.
+        """
+        with closing(self._disk.scan(group.log_store, log_key(group.applied + 1), b"")) as cursor:
+            changes = [key for key, entry, _ in cursor if len(key) == 8 and ENTRY.unpack_from(entry)[3] == CHANGE]
+        if len(changes) > 1:
+            group.commit = int.from_bytes(changes[-2], "big")
+
+    def set_membership(self, group: Group, membership: Membership) -> None:
+        node = self._node
+        group.membership, group.is_member = membership, bool(membership.voters)
+        group.is_local = node.id in membership.voters and node.id in node.placement.replicas[group.shard]
+
+    def place(self, shard: int) -> None:
+        """The placement of a shard has changed."""
+        if (group := self._node.groups.get(shard)) is not None:
+            founders = self._node.placement.founders[shard]
+            is_founded = shard not in self.records and self._node.id in founders
+            self.set_membership(group, Membership(frozenset(founders)) if is_founded else group.membership)
+
+    def save(self, group: Group) -> None:
+        membership = group.membership
+        record = self.records[group.shard] = Record(
+            group.term, group.vote, group.store - group.log_store - 1, group.before, group.before_term,
+            sorted(membership.voters), sorted(membership.learners),
+        )  # fmt: skip
+        self._disk.batch.put(NODE_STORE, RECORD_PREFIX + group.shard.to_bytes(2, "big"), _encode(record))
+        # The progress of a group that could not be loaded is not known, and must not replace the stored one.
+        self._engine.touch(None if group.shard in self.unloaded else group)
+
+    def cut(self, group: Group, index: int) -> None:
+        """Remove the entries from `index` on, which another leader has replaced."""
+        self._engine.require(group, index > group.commit, "a committed entry is never replaced")
+        self._engine.require(group, not group.is_leader, "a leader only appends to its log")
+        term = self._engine.term_at(group, index - 1)
+        del group.tail[max(0, len(group.tail) - (group.last - index + 1)) :]
+        self._disk.batch.delete_range(group.log_store, log_key(index), b"")
+        group.last, group.last_term, group.term_start = index - 1, term, index - 1
+        self._engine.touch(group)
+
+    def replace(self, group: Group, position: Position) -> None:
+        """Let the snapshot in the spare store take the place of the state and the log."""
+        self._engine.require(group, position.index >= group.commit, "a snapshot takes back nothing that is committed")
+        self._engine.require(group, position.term <= group.term, "the terms in a log rise up to the current one")
+        self._install(group, position)
+
+    def _install(self, group: Group, position: Position) -> None:
+        self._engine.require(group, not group.is_leader, "a leader only appends to its log")
+        self.unloaded.discard(group.shard)
+        for store in (group.store, group.log_store):
+            self._disk.batch.delete_range(store, b"", b"")
+        group.store, group.state, group.tail, group.log_bytes = spare_store(group), None, [], 0
+        group.before = group.applied = group.commit = group.last = group.term_start = position.index
+        group.before_term = group.last_term = position.term
+        group.stamp = position.stamp
+        group.stored_wall_offset = 0
+        group.clock_offset = position.now - int(self._node.loop.time() * 1_000)
+        self._node.machine.due.pop(group.shard, None)
+        self.set_membership(group, Membership(frozenset(position.voters), learners=frozenset(position.learners)))
+        self.save(group)
+
+    def delete(self, group: Group) -> None:
+        """Make a replica blank."""
+        self._disk.batch.delete_range(spare_store(group), b"", b"")
+        group.leader = group.sender = None
+        self._install(group, Position(0, 0, 0, 0, [], []))
+
+    def truncate(self, group: Group, index: int) -> None:
+        """Remove the entries up to an index."""
+        self._engine.require(group, group.before < index <= group.applied, "only applied entries are truncated")
+        group.before_term = self._engine.term_at(group, index)
+        group.log_bytes = group.log_bytes * (group.last - index) // (group.last - group.before)
+        group.before = index
+        group.recent = max(group.recent, index)
+        self._disk.batch.delete_range(group.log_store, b"", log_key(index + 1))
+        self._node.counters["truncations"] += 1
+        self.save(group)

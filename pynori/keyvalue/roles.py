@@ -1,0 +1,284 @@
+"""Leading and following: the changes of role, and the repair of a follower whose log differs from the leader's.
+
+Only this module changes the term, the vote and the role of an open group. Each change of term or vote is put into the
+batch at once; whoever promises something on its strength waits for the sync.
+"""
+
+from __future__ import annotations
+
+from pynori_core.base import EngineError, InvariantError
+from pynori_core.shards import EMPTY, IS_LOW, Follower, Group, Peer
+
+from pynori import limits
+from pynori.keyvalue.messages import Hint, Lost, Refusal, Stand, Wake
+from pynori.keyvalue.node import ENTRY, Node
+from pynori.keyvalue.replicas import Replicas
+from pynori.keyvalue.routing import Routing
+from pynori.runtime.reporting import log
+
+
+class Roles:
+    def __init__(self, node: Node, replicas: Replicas, routing: Routing) -> None:
+        self._node, self._engine, self._replicas, self._routing = node, node.engine, replicas, routing
+        self.halted: dict[int, str] = {}  # by shard, why its files cannot be used
+        self._broken: set[int] = set()  # halted shards that have broken an invariant, and are not tried again
+        self.transfers: dict[int, float] = {}  # by shard, when a transfer of the lead is given up
+        self.kept_until: dict[int, float] = {}  # by shard, until when this node does not give the lead away
+
+    def enter_term(self, group: Group, term: int, vote: int = 0) -> None:
+        """Go to a later term, without a leader."""
+        self._engine.require(group, term > group.term, "the term only rises")
+        group.term, group.vote = term, vote
+        group.leader = group.sender = None
+        self._replicas.save(group)
+        self.step_down(group)
+        if group.route_term < term and group.route is not None:
+            self._routing.set_route(group, None, group.route_term)
+
+    def skip_to_term(self, group: Group, term: int) -> None:
+        """Have a leader enter a far later term, and stand again at once."""
+        if group.is_leader and term > group.term:
+            self.enter_term(group, term)
+            self._node.searches[group.shard].at = self._node.loop.time()
+            self._node.on_search()
+
+    def cast_vote(self, group: Group, candidate: int) -> None:
+        """Give the vote of the current term."""
+        self._engine.require(group, not group.vote, "a node votes once in a term")
+        group.vote = candidate
+        self._replicas.save(group)
+
+    def learn_commit(self, group: Group, index: int) -> None:
+        """Commit up to an entry that a voter has named as committed in its rejection."""
+        self._engine.require(group, group.commit < index <= group.last, "the commit index rises within the log")
+        group.commit = index
+        self._engine.apply(group)
+
+    def forget_leader(self, group: Group) -> None:
+        """Stop counting on the leader. What was promised to it is still acknowledged."""
+        group.leader = None
+
+    def take_hint(self, sender: Peer, shard: int, hint: Hint) -> None:
+        """Hear what a peer knows of the leader. That may end this node's lead, or show that the peer's has ended."""
+        group = self._node.groups.get(shard)
+        if group is not None and group.is_leader and hint.leader and hint.term > group.term:
+            self.enter_term(group, hint.term)
+        elif group is not None and group.leader is sender and hint.leader != sender.id and hint.term >= group.term:
+            self.forget_leader(group)
+        self._routing.take_hint(sender, shard, hint)
+
+    def silence(self, group: Group) -> None:
+        """Take no part in a group, because this node may have forgotten its promises."""
+        group.is_silent = True
+        group.leader = group.sender = None
+        if group.is_leader:
+            self.resign(group)
+
+    def end_silence(self, group: Group, forgotten_term: int) -> None:
+        """Follow leaders again. The node may have voted up to `forgotten_term`; a vote for itself stands for that."""
+        group.is_silent = False
+        if forgotten_term > group.term:
+            self.enter_term(group, forgotten_term, self._node.id)
+        elif forgotten_term and forgotten_term == group.term:
+            group.vote = self._node.id
+            self._replicas.save(group)
+
+    def follow(self, group: Group, peer: Peer, term: int) -> bool:
+        """A peer speaks as the leader of a term; returns whether it is that of this node's."""
+        if term < group.term:
+            self._node.tell(peer, group.shard, Refusal(group.term))
+            return False
+        if group.is_silent or group.is_halted:
+            self._routing.set_route(group, peer, term)
+            return False
+        if term > group.term:
+            self.enter_term(group, term)
+        self._engine.require(group, not group.is_leader and group.sender in (None, peer), "a term has one leader")
+        group.leader = group.sender = peer
+        self._routing.set_route(group, peer, term)
+        return True
+
+    def lead(self, group: Group) -> None:
+        """The election is won."""
+        node = self._node
+        self._engine.require(group, group.vote == node.id and not group.is_leader, "a leader was a candidate")
+        self._engine.require(group, node.id in group.membership.voters, "a leader is a voter")
+        self._engine.require(group, group.last_term < group.term, "a term has one leader")
+        self._resume_clock(group)
+        group.is_leader, group.leader, group.sender, group.route = True, None, None, None
+        group.route_term = max(group.route_term, group.term)
+        group.lead_start, group.durable, group.recent = group.last + 1, 0, group.before
+        self.set_followers(group)
+        self._engine.propose(group, EMPTY, b"")
+        node.saw_leader(group.shard, node.id)
+        for peer in node.others():
+            if peer.id not in group.membership.voters and not peer.is_down:
+                node.tell(peer, group.shard, node.hint(group.shard))
+        self._routing.resume(group.shard)
+
+    def _resume_clock(self, group: Group) -> None:
+        """Count the time in which this node did not run, and never let the shard time go back.
+
+        This cannot be made up for later: a jump would cut short the keys that were put since the election.
+        """
+        now = least = self._engine.shard_time(group)
+        if group.stored_wall_offset and (wall_ms := self._node.wall_ms()):
+            least = wall_ms - group.stored_wall_offset
+        if group.last > group.before:
+            least = max(least, ENTRY.unpack_from(self._engine.entry(group, group.last))[1])
+        group.clock_offset += max(now, least, group.stamp) - now
+        group.stored_wall_offset = 0
+        self._engine.touch(group)
+
+    def set_followers(self, group: Group) -> None:
+        """Bring a leader's followers in line with its membership."""
+        node, membership = self._node, group.membership
+        kept = {follower.peer.id: follower for follower in group.followers}
+        # All groups of a node ask the same peer first, so that reads need few frames.
+        members = sorted(membership.members() - {node.id}, key=lambda each: (each < node.id, each))
+        group.followers = [kept.pop(each) if each in kept else Follower(group, node.peer(each)) for each in members]
+        group.quorum = len(membership.voters) // 2 + 1
+        for follower in group.followers:
+            follower.is_voter = follower.peer.id in membership.voters
+        for follower in kept.values():
+            follower.is_retired = True
+        self.spare_followers(group)
+
+    def spare_followers(self, group: Group) -> None:
+        """Send no entries to the followers that are short of disk space, unless a majority needs them."""
+        node = self._node
+        is_waiting = node.awaited_s(group.shard) > node.election_s
+        has_majority = node.has_healthy_majority(group.membership.voters) and not is_waiting
+        for follower in group.followers:
+            was_spared = follower.is_spared
+            follower.is_spared = bool(follower.peer.flags & IS_LOW) and (has_majority or not follower.is_voter)
+            if was_spared and not follower.is_spared:
+                self._engine.feed(follower)
+
+    def review_spared(self, led: list[Group], now: float) -> None:
+        """Notice the shards in which a healthy node takes no entries, as when its replica is halted."""
+        node = self._node
+        earlier, node.awaited = node.awaited, {}
+        for group in led if any(peer.flags & IS_LOW for peer in node.peers.values()) else ():
+            voters = [follower for follower in group.followers if follower.is_voter]
+            with_space = [voter for voter in voters if not voter.peer.flags & IS_LOW]
+            index, since = earlier.get(group.shard, (group.last, now))
+            if len(with_space) < len(voters) and 1 + sum(voter.match >= index for voter in with_space) < group.quorum:
+                node.awaited[group.shard] = (index, since)
+            self.spare_followers(group)
+
+    def step_down(self, group: Group) -> None:
+        if not group.is_leader:
+            return
+        for follower in group.followers:
+            follower.is_retired = True
+        group.is_leader, group.followers, group.transferee = False, [], 0
+        self.transfers.pop(group.shard, None)
+        self._node.has_new_leaders = True
+        self._node.seek(group, self._node.jitter(self._node.election_s))
+        self._routing.release(group)
+
+    def resign(self, group: Group) -> None:
+        """Step down within the term. The followers sleep, so they must be told."""
+        peers = [follower.peer for follower in group.followers]
+        self.step_down(group)
+        for peer in peers:
+            self._node.tell(peer, group.shard, self._node.hint(group.shard))
+
+    def hand_over(self, group: Group, node_id: int, is_pinned: bool = False) -> bool:
+        """Have a voter stand for election, if it has been sent the whole log. Writes wait meanwhile."""
+        follower = self.follower(group, node_id)
+        if group.transferee or follower is None or not follower.is_voter or follower.peer.is_down:
+            return False
+        self._engine.feed(follower)
+        if follower.is_paused or follower.next <= group.last or follower.match < group.lead_start:
+            return False
+        group.transferee = node_id
+        self.transfers[group.shard] = self._node.loop.time() + self._node.election_time_s()
+        self._node.tell(follower.peer, group.shard, Stand(group.term, is_pinned))
+        return True
+
+    def tick(self, now: float) -> None:
+        for shard in [each for each, until in self.transfers.items() if until <= now]:
+            del self.transfers[shard]
+            self.kept_until[shard] = now + limits.SHARD_TRANSFER_PAUSE_MS / 1_000
+            self._node.groups[shard].transferee = 0
+
+    def halt(self, group: Group, error: EngineError) -> None:
+        """Let a group take no part, because its files cannot be used or it has broken an invariant."""
+        if group.shard in self._broken:
+            return
+        if isinstance(error, InvariantError):
+            self._broken.add(group.shard)
+        if self.halted.get(group.shard) != str(error):
+            log.error("shards", f"shard {group.shard} has stopped on this node: {error}")
+        self.halted[group.shard] = str(error)
+        group.is_halted, group.leader = True, None
+        if group.is_leader:
+            self.resign(group)
+
+    def resume_halted(self) -> None:
+        """Try the files of halted groups again. Each is reported until it has lasted from one try to the next."""
+        for shard in list(self.halted):
+            group = self._node.groups[shard]
+            if not group.is_halted:
+                del self.halted[shard]
+            elif shard not in self._broken and shard not in self._replicas.unloaded:
+                group.is_halted = False
+                self._engine.apply(group)
+                if not group.is_halted and group.route is not None:
+                    self._node.tell(group.route, shard, Wake(False))
+
+    # ------------------------------------------------------------ logs that differ
+
+    @staticmethod
+    def follower(group: Group, node_id: int) -> Follower | None:
+        return next((each for each in group.followers if each.peer.id == node_id), None)
+
+    def probe(self, follower: Follower, before: int | None = None) -> None:
+        """Ask whether the logs agree up to an index, the leader's last by default. Nothing else is sent meanwhile."""
+        group = follower.group
+        follower.next = max(group.last if before is None else before, follower.match) + 1
+        follower.is_paused = True
+        try:
+            self._engine.send_append(follower, 0)
+        except EngineError as error:
+            self.halt(group, error)
+
+    def reject_append(self, group: Group, index: int, term: int) -> None:
+        """Tell the leader that the entry before its append is not here, and where the logs may still agree."""
+        assert group.leader is not None
+        hint, hint_term = self._highest_at_most(group, min(index, group.last), term)
+        self._node.tell(group.leader, group.shard, Refusal(group.term, index, hint, hint_term, not group.is_member))
+
+    def take_refusal(self, group: Group, peer: Peer, refusal: Refusal) -> Follower | None:
+        """Returns the follower if only a snapshot can help it."""
+        if refusal.term > group.term:
+            self.enter_term(group, refusal.term)
+        follower = self.follower(group, peer.id)
+        if follower is None or refusal.term != group.term or not (refusal.index or refusal.is_blank):
+            return None
+        if follower.is_paused and refusal.index != follower.next - 1:
+            return None  # of an append that was sent before the probe
+        if refusal.hint < follower.match:
+            follower.match = 0
+            if follower.is_voter:
+                self._node.tell(peer, group.shard, Lost())
+        if refusal.is_blank:
+            follower.is_paused, follower.next = True, group.last + 2  # no earlier acknowledgement lifts the pause
+            return follower
+        hint = min(refusal.hint, refusal.index - 1, group.last)
+        self.probe(follower, self._highest_at_most(group, hint, refusal.hint_term)[0] if refusal.hint_term else hint)
+        return None
+
+    def _highest_at_most(self, group: Group, index: int, term: int) -> tuple[int, int]:
+        """Index and term of the last entry up to `index` whose term is at most `term`. Term 0: it is not known."""
+        if index < group.before:
+            return index, 0
+        if group.before_term > term:
+            return group.before - 1, 0
+        low, high = group.before, index
+        while low < high:
+            middle = (low + high + 1) // 2
+            low, high = (middle, high) if self._engine.term_at(group, middle) <= term else (low, middle - 1)
+        return low, self._engine.term_at(group, low)

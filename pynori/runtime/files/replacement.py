@@ -1,0 +1,91 @@
+"""Replaces the files of an environment with new ones, so that a crash leaves either the old or the new.
+
+Two folders exchange their names in one step where the file system can do that. CephFS and older ZFS cannot, and no
+container can with a folder of its image. There the new folder moves into the old one as `.replacing`, which decides the
+matter, and its files then take their places one by one. Whoever opens the environment calls `finish_replacement` first.
+A program that does not finds files of two environments, which the engine refuses.
+"""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import os
+import shutil
+from pathlib import Path
+from typing import Final
+
+from pynori.runtime.files.folders import own_journals, sync_directory
+
+REPLACING: Final = ".replacing"
+_OBSOLETE: Final = "obsolete"  # in that folder: the names of the old files that no new one overwrites
+_CANNOT_EXCHANGE: Final = frozenset((errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP, errno.EXDEV, errno.EPERM))
+
+
+def exchange(first: str, second: str) -> None:
+    """Swap two folders atomically. The import loads most of the engine, which opening a database does not need."""
+    from pynori_core import tools
+
+    tools.exchange(first, second)
+
+
+def replace_files(folder: Path, new: Path) -> None:
+    """Give a closed environment the files of `new`, a folder beside it. Blocks. Raises: OSError.
+
+    Afterwards `new` either is gone or holds all that `folder` held; the caller removes it. Journals that are on
+    another disk are replaced there.
+    """
+    if (journals := own_journals(folder)) is not None:
+        from pynori.runtime.files.journal_folders import move_journals
+
+        move_journals(new, journals.parent, folder)
+    _replace(folder, new)
+    if journals is not None:
+        shutil.rmtree(journals, ignore_errors=True)
+
+
+def _replace(folder: Path, new: Path) -> None:
+    try:
+        exchange(str(folder), str(new))
+        return
+    except OSError as error:
+        if error.errno not in _CANNOT_EXCHANGE or error.filename2 is None:
+            raise  # without the second name, the sync after the exchange has failed
+    old = (each.name for pattern in ("*.pynori", "journal.*") for each in folder.glob(pattern))
+    with (new / _OBSOLETE).open("w") as file:
+        file.writelines(f"{name}\n" for name in old if not (new / name).exists())
+        file.flush()
+        os.fsync(file.fileno())
+    sync_directory(new)
+    new.rename(folder / REPLACING)
+    sync_directory(new.parent)
+    finish_replacement(folder)
+
+
+def finish_replacement(folder: Path) -> None:
+    """Finish what a crash has left of `replace_files`, if anything. Blocks. Raises: OSError."""
+    staged = folder / REPLACING
+    try:
+        lock = os.open(staged, os.O_RDONLY | os.O_DIRECTORY)
+    except (FileNotFoundError, NotADirectoryError):
+        return
+    try:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # two processes may open the folder at once
+        if (staged / _OBSOLETE).exists():
+            _move_files(staged, folder)
+        shutil.rmtree(staged, ignore_errors=True)
+    finally:
+        os.close(lock)
+
+
+def _move_files(staged: Path, folder: Path) -> None:
+    sync_directory(folder)
+    for name in (staged / _OBSOLETE).read_text().splitlines():
+        (folder / Path(name).name).unlink(missing_ok=True)
+    for each in sorted(staged.iterdir(), key=lambda each: each.name == "data.pynori"):
+        if each.name != _OBSOLETE:
+            each.rename(folder / each.name)
+    sync_directory(folder)
+    # Later journals may have obsolete names, so the list must be gone for good before the environment is opened.
+    (staged / _OBSOLETE).unlink()
+    sync_directory(staged)

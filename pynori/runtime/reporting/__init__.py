@@ -1,0 +1,1 @@
+"""What operators read: log lines, metrics, problems, and the names and commands in messages."""

@@ -1,0 +1,1 @@
+"""What the process gets from the system and the interpreter: resources, threads, randomness and libraries."""

@@ -1,0 +1,1 @@
+"""Locks, and the containers that any thread may use."""

@@ -1,0 +1,161 @@
+"""The work of the cluster's leader for the key-value service: liveness, plans, moves, and the removal of drained nodes.
+
+All that it decides goes into the cluster's state, so the next leader continues where this one has stopped. It begins
+moves at a limited rate, first those of shards that have lost a replica. The shards' own leaders carry them out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from pynori import limits
+from pynori.cluster.commands import levels
+from pynori.cluster.membership.swim_types import Liveness
+from pynori.cluster.model import keyvalue
+from pynori.cluster.model.keyvalue import ALIVE, FAILED, LOST, SUSPECT, Value, is_stranded
+from pynori.cluster.state import ClusterState
+from pynori.cluster.state.nodes import Nodes
+from pynori.config import Settings
+from pynori.errors import PynoriError
+from pynori.runtime.reporting import log
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import Clock
+from pynori.server.keyvalue.placement import next_goal, place
+from pynori.server.keyvalue.table import ShardTable
+
+
+class Coordinator:
+    """Runs on every node, and acts while that leads the cluster."""
+
+    def __init__(self, state: ClusterState, nodes: Nodes, settings: Settings, clock: Clock) -> None:
+        self._state = state
+        self._nodes = nodes
+        self._settings = settings
+        self._clock = clock
+        self._table = ShardTable(state)
+        self._failed_since_ms: dict[int, float] = {}  # as this node has seen it
+        self._allowance = 0.0  # of moves to begin
+        self._tasks = Tasks()
+        self._removal: tuple[int, asyncio.Task[None]] | None = None  # the latest, with the raft id of its node
+
+    async def run(self) -> None:
+        try:
+            await self._coordinate()
+        finally:
+            await self._tasks.cancel()
+
+    async def _coordinate(self) -> None:
+        while True:
+            await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
+            now_ms, nodes = self._clock.monotonic_ms(), self._table.nodes
+            failed = (id for id, node in nodes.items() if node["state"] in (FAILED, LOST))
+            self._failed_since_ms = {id: self._failed_since_ms.get(id, now_ms) for id in failed}
+            if self._state.driver.is_leader and nodes:
+                try:
+                    await self._round(self._state.driver.term)
+                except PynoriError as error:
+                    log.info("shards", f"the cluster did not accept a decision about shards: {error.message}")
+
+    async def _round(self, term: int) -> None:
+        await self._tell_states(term)
+        if self._table.layout is not None:
+            await self._plan(self._table.layout["factor"])
+            await self._revive()
+            if not self._state.decisions.are_suspended:
+                await self._move(term)
+        self._remove_drained()
+
+    async def _tell_states(self, term: int) -> None:
+        nodes = self._table.nodes
+        states = [(id, state) for id, node in nodes.items() if (state := self._state_of(id, node)) != node["state"]]
+        if states:
+            await self._state.driver.propose("shards.set_states", {"states": states, "term": term})
+        for id, state in states:
+            if state == LOST:
+                log.warn("shards", f"node {self._table.label(id)} counts as lost: other nodes may take its shards")
+
+    def _state_of(self, node_id: int, node: Value) -> str:
+        """The next state of a node. It passes through all states on its way down."""
+        state, known = self._state, str(node["state"])
+        sight = state.gossip.sight(node_id)
+        liveness = Liveness.FAILED if not node["address"] else Liveness.ALIVE if sight is None else sight.state
+        if liveness is Liveness.ALIVE:
+            # After its own start, a node takes all others for alive.
+            return ALIVE if sight is None or state.is_connected(node_id) else known
+        if known == ALIVE or (known == SUSPECT and liveness is Liveness.FAILED):
+            return SUSPECT if known == ALIVE else FAILED
+        failed_ms = self._clock.monotonic_ms() - self._failed_since_ms.get(node_id, self._clock.monotonic_ms())
+        is_late = failed_ms > self._settings.replace_after_seconds * 1_000
+        return LOST if is_late and not state.decisions.are_suspended else known
+
+    async def _plan(self, factor: int) -> None:
+        table, before = self._table, self._table.plan
+        zones = keyvalue.eligible(table.nodes, factor)
+        if before is None or not zones or zones == keyvalue.zones_of(before):
+            return
+        replicas = [table.planned(shard) for shard in range(len(before["shards"]))]
+        placed = await asyncio.get_running_loop().run_in_executor(None, place, replicas, zones, factor)
+        plan = keyvalue.plan_value(zones, placed)
+        await self._state.driver.propose("shards.put_plan", {"plan": plan, "etag": before["etag"]})
+        log.info("shards", f"the shards are placed on {len(zones)} nodes; {len(table.misplaced())} have to move")
+
+    async def _revive(self) -> None:
+        table = self._table
+        if stranded := [each for each in table.misplaced() if is_stranded(table.started[each], table.nodes)]:
+            fields: dict[str, object] = {"shards": stranded}
+            if self._state.is_known_to_support(levels.LEVEL):  # with the time as the term, fencing tokens keep rising
+                fields["least_term"] = int(self._clock.now().timestamp())
+            await self._state.driver.propose("shards.revive", fields)
+            text = f"the shards {stranded} have lost their majority, and each goes on from one node"
+            log.warn("shards", f"{text}. That node logs those of which it has no replica, and which start empty.")
+
+    async def _move(self, term: int) -> None:
+        each_round = self._settings.rebalance_shards_per_second * limits.SHARD_LOOK_MS / 1_000
+        self._allowance = min(self._allowance + each_round, max(1.0, each_round))
+        if moves := choose_moves(self._table, int(self._allowance)):
+            self._allowance = max(0.0, self._allowance - len(moves))
+            await self._state.driver.propose("shards.move", {"moves": moves, "term": term})
+
+    def _remove_drained(self) -> None:
+        """Remove one node at a time beside the rounds, since the hand-over of its databases may take long."""
+        table = self._table
+        if self._removal is not None and not self._removal[1].done():
+            id, removal = self._removal
+            if id in table.nodes and not table.nodes[id]["leaving"]:
+                removal.cancel()
+            return
+        for id, node in table.nodes.items():
+            if node["leaving"] and not any(id in entry["holders"] for entry in table.started.values()):
+                self._removal = (id, self._tasks.start(f"removal of node {node['tag']}", self._remove(node["tag"])))
+                return
+
+    async def _remove(self, tag: str) -> None:
+        try:
+            await self._nodes.remove(tag, drain=False)
+        except PynoriError as error:
+            log.info("shards", f"node {tag} has no shards left, but cannot be removed now: {error.message}")
+
+
+def choose_moves(table: ShardTable, count: int) -> list[tuple[int, int, list[int]]]:
+    """New goals for the steps that wait for a node in vain, and the next steps of at most `count` other shards."""
+    misplaced = table.misplaced()
+    holders = {node for shard in misplaced for node in table.started[shard]["holders"]}
+    down = frozenset(filter(table.is_down, holders | table.nodes.keys()))
+    redirected, waiting, running = [], [], 0
+    for shard in misplaced:
+        entry, planned = table.started[shard], table.planned(shard)
+        replicas, goal = entry["replicas"], entry["goal"]
+        if 2 * len(down.intersection(replicas)) >= len(replicas) and goal is None:
+            continue  # it has no quorum for a change
+        if goal is None:
+            if goal := next_goal(replicas, planned, down):
+                waiting.append((shard, entry["step"], goal))
+        elif down.intersection(goal).difference(planned):
+            kept = [node for node in replicas if node not in down or node in planned]
+            other = next_goal(replicas, planned, down) or kept
+            if other and set(other) != set(goal):
+                redirected.append((shard, entry["step"], other))
+        else:
+            running += not down.intersection(goal).difference(replicas) and 2 * len(down & set(goal)) < len(goal)
+    waiting.sort(key=lambda move: down.isdisjoint(table.started[move[0]]["replicas"]))
+    return redirected + waiting[: max(0, min(count, limits.SHARD_MOVES_RUNNING_MAX - running))]

@@ -1,0 +1,147 @@
+"""What a node tells the cluster about shards: their first use, the leads that it has won, and finished moves.
+
+Each kind of report has one command under way at most, which carries all that has come up since the last one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Collection
+
+from pynori import limits
+from pynori.cluster.model import topology
+from pynori.cluster.model.keyvalue_terms import SHORT_GAP
+from pynori.cluster.state import ClusterState
+from pynori.config import Settings
+from pynori.errors import PynoriError
+from pynori.keyvalue.host import Host
+from pynori.keyvalue.types import Members, ShardStatus
+from pynori.runtime.reporting import log
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.keyvalue.table import ShardTable
+from pynori.server.keyvalue.views import Views
+from pynori.server.keyvalue.waiting import Outcome
+
+
+class Reports:
+    """Those of one host, from `start` to `stop`."""
+
+    def __init__(self, host: Host, state: ClusterState, table: ShardTable, views: Views, settings: Settings) -> None:
+        self._host = host
+        self._state = state
+        self._table = table
+        self._views = views
+        self._settings = settings
+        self._node_id = state.driver.node_id
+        self._unstarted: set[int] = set()
+        self._has_unstarted = asyncio.Event()
+        self._has_leaders = asyncio.Event()
+        self._watched: set[int] = set()  # moving shards
+        self._tasks = Tasks()
+
+    def start(self) -> None:
+        self._host.on_unfounded = self.want
+        self._host.on_leaders = self._has_leaders.set
+        self._tasks.start("first use of shards", self._start_shards())
+        self._tasks.start("reports of shard leaders", self._tell_leaders())
+        self.changed((), True)
+
+    async def stop(self) -> None:
+        await self._tasks.cancel()
+
+    def changed(self, shards: Collection[int], is_general: bool) -> None:
+        """The table has changed."""
+        table = self._table
+        if any(self._host_leads_unknown(shard) for shard in shards):
+            self._has_leaders.set()
+        for shard in sorted(table.moving - self._watched):
+            if self._observes(shard):
+                self._watched.add(shard)
+                self._tasks.start(f"move of shard {shard}", self._watch_move(shard))
+
+    # ------------------------------------------------------------ first use
+
+    def want(self, shard: int) -> None:
+        """Have the cluster start a shard. A call that still waits for it asks again."""
+        self._unstarted.add(shard)
+        self._has_unstarted.set()
+
+    async def _start_shards(self) -> None:
+        table, settings = self._table, self._settings
+        while True:
+            await self._has_unstarted.wait()
+            if table.layout is None:
+                await self._await_registrations()
+            self._has_unstarted.clear()
+            shards, self._unstarted = sorted(self._unstarted - table.started.keys()), set()
+            if not shards or self._node_id not in table.nodes:
+                continue
+            layout = {"shards": settings.total_shards, "factor": settings.replication_factor}
+            first = {"layout": layout, "plan": self._views.plan()} if table.layout is None else {}
+            try:
+                await self._state.driver.propose("shards.start", {"shards": shards, **first})
+            except PynoriError as error:
+                log.debug("shards", f"{len(shards)} shards cannot be started now: {error.message}")
+
+    async def _await_registrations(self) -> None:
+        """Nodes that have just joined should hold shards from the beginning."""
+        for _ in range(limits.SHARD_REGISTRATION_WAIT_MS // limits.MEMBERSHIP_POLL_MS):
+            if len(self._table.nodes) == len(topology.nodes(self._state.topology)):
+                return
+            await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
+
+    # ------------------------------------------------------------ leaders
+
+    def _host_leads_unknown(self, shard: int) -> bool:
+        entry = self._table.started.get(shard)
+        return entry is not None and entry["leader"] != self._node_id and self._node_id in entry["holders"]
+
+    def _is_untold(self, status: ShardStatus) -> bool:
+        """Return whether this node leads a shard, and the cluster knows another leader or a far earlier term."""
+        entry = self._table.started.get(status.shard)
+        if entry is None or not status.is_leader:
+            return False
+        least_step = SHORT_GAP if entry["leader"] == self._node_id else 1
+        return bool(status.term >= entry["term"] + least_step)
+
+    async def _tell_leaders(self) -> None:
+        while True:
+            await self._has_leaders.wait()
+            await asyncio.sleep(limits.SHARD_REPORT_MS / 1_000)
+            self._has_leaders.clear()
+            terms = [(status.shard, status.term) for status in self._host.status() if self._is_untold(status)]
+            try:
+                if terms:
+                    await self._state.driver.propose("shards.lead", {"id": self._node_id, "shards": terms})
+            except PynoriError:
+                self._has_leaders.set()
+                await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
+
+    # ------------------------------------------------------------ moves
+
+    def _observes(self, shard: int) -> bool:
+        """One node watches a move. Its questions also wake the shard."""
+        table = self._table
+        return self._node_id == next((each for each in table.wanted(shard) if not table.is_down(each)), 0)
+
+    async def _watch_move(self, shard: int) -> None:
+        table, pause_ms = self._table, limits.SHARD_REPORT_MS
+        try:
+            while shard in table.moving and self._observes(shard):
+                entry = table.started[shard]
+                with contextlib.suppress(PynoriError):
+                    members = await members_of(self._host, shard)
+                    if set(members.voters) == set(entry["goal"]) and not members.learners:
+                        await self._state.driver.propose("shards.moved", {"shard": shard, "step": entry["step"]})
+                await asyncio.sleep(pause_ms / 1_000)
+                pause_ms = min(pause_ms + pause_ms // 4, limits.PEER_RETRY_MS_MAX)
+        finally:
+            self._watched.discard(shard)
+
+
+async def members_of(host: Host, shard: int) -> Members:
+    """As the shard's leader confirms them. The question starts and wakes the shard."""
+    done: Outcome[Members] = Outcome()
+    host.members(shard, done)
+    return await done.next()

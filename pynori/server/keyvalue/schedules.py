@@ -1,0 +1,226 @@
+"""Snapshots on a schedule. A schedule has the fields of a backup task, and its status is in the cluster's state.
+
+All nodes work out from that state which of them is responsible: the mentor, or else one of the live nodes in turn.
+After a failed run it is the next one, which may have the disk space or the network that the first one lacked.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Iterator, Mapping
+from datetime import datetime, timedelta
+from typing import Any
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from pynori import limits
+from pynori.backup import names
+from pynori.backup.destinations import Destination, Folder
+from pynori.backup.destinations_base import UNFINISHED_SUFFIX
+from pynori.backup.retention import Retention
+from pynori.cluster.model.keyvalue import SCHEDULES, Value
+from pynori.errors import InvalidArgument, PynoriError
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.clock import wire_time
+from pynori.server.keyvalue import snapshot_files
+from pynori.server.keyvalue.hosting import Surroundings
+from pynori.server.keyvalue.snapshots import Snapshots
+from pynori.server.tasks.backups import definition
+from pynori.server.tasks.backups.definition import Plan
+
+
+class Schedules:
+    def __init__(self, around: Surroundings, snapshots: Snapshots) -> None:
+        self._around = around
+        self._state = around.state
+        self._snapshots = snapshots
+        self._running: set[int] = set()  # ids of schedules
+        self._tasks = Tasks()
+        self._is_stopping = False
+
+    def _all(self) -> Mapping[str, Value]:
+        schedules: Mapping[str, Value] = self._state.tables["cluster"].get(SCHEDULES, {})
+        return schedules
+
+    # ------------------------------------------------------------ definitions
+
+    async def put(self, given: dict[str, Any]) -> None:
+        """Create or replace the schedule of this name. Raises: InvalidArgument."""
+        name, mentor = given.get("Name") or "Snapshot", given.get("MentorNode")
+        if not isinstance(name, str) or len(name) > limits.DATABASE_NAME_SIZE_MAX or not name.isprintable():
+            raise InvalidArgument(f"'Name' must have 1 to {limits.DATABASE_NAME_SIZE_MAX} printable characters")
+        if given.get("IncrementalBackupFrequency"):
+            raise InvalidArgument("snapshots of shards are never incremental. Use 'FullBackupFrequency'.")
+        if mentor and self._node_called(mentor) is None:
+            raise InvalidArgument(f"'MentorNode' must be a node that runs the service, got {str(mentor)[:60]!r}")
+        task = definition.checked(definition.with_day_matching({**given, "Name": name}, None))
+        configuration = definition.configuration_of(task)
+        for kind in configuration.destinations:
+            await asyncio.to_thread(self._snapshots.destination, configuration, kind)
+        task["CreatedAt"] = wire_time(self._around.clock.now())
+        await self._state.driver.propose("shards.put_schedule", {"name": name, "task": task})
+
+    async def delete(self, name: str) -> None:
+        """Delete a schedule, but keep its snapshots. Raise InvalidArgument if there is none of this name."""
+        _, existed = await self._state.driver.propose("shards.put_schedule", {"name": name, "task": None})
+        if not existed:
+            raise InvalidArgument(f"there is no snapshot schedule {name[:60]!r}")
+
+    def shapes(self) -> list[dict[str, Any]]:
+        """All schedules with their statuses, without secrets."""
+        shapes = []
+        for name, schedule in self._all().items():
+            task, plan = schedule["task"], _plan(schedule)
+            shown_fields = (
+                "FullBackupFrequency",
+                "TimeZone",
+                "RetentionPolicy",
+                "MentorNode",
+                "PinToMentorNode",
+                "Disabled",
+            )
+            shape = {
+                "Name": name, **{field: task.get(field) for field in shown_fields},
+                "Destinations": [plan.configuration.place(kind) for kind in plan.configuration.destinations],
+                "IsEncrypted": self._snapshots.key_for(plan.configuration) is not None,
+                "ResponsibleNode": self._around.table.name(self._responsible(schedule)) or None,
+                "NextAt": None if task.get("Disabled") else wire_time(self._due(schedule)),
+                **schedule["status"],
+            }  # fmt: skip
+            shapes.append(shape)
+        return shapes
+
+    # ------------------------------------------------------------ who, and when
+
+    def _node_called(self, name: object) -> int | None:
+        return self._around.table.find(name) if isinstance(name, str) else None
+
+    def _responsible(self, schedule: Value) -> int:
+        """Return the id of the node that is to run a schedule, or 0 if none can."""
+        table, task = self._around.table, schedule["task"]
+        live = [id for id in table.nodes if not table.is_down(id)]
+        mentor = self._node_called(task.get("MentorNode"))
+        if mentor is not None and task["PinToMentorNode"]:
+            return mentor
+        first = live.index(mentor) if mentor is not None and mentor in live else int(schedule["id"])
+        return live[(first + int(schedule["status"].get("Failures", 0))) % len(live)] if live else 0
+
+    def _due(self, schedule: Value) -> datetime:
+        """Return when a schedule's next snapshot is due. After failures, the pause before a retry doubles each time."""
+        plan, status, now = _plan(schedule), schedule["status"], self._around.clock.now()
+        # A time in the future comes from a clock that was wrong, and must not put the next snapshot off until then.
+        last, failed = (definition.time_in(status, name) for name in ("LastSuccessAt", "LastFailureAt"))
+        margin = timedelta(milliseconds=limits.BACKUP_CLOCK_SKEW_MS_MAX)
+        since = max((each for each in (plan.created_at, last) if each and each <= now + margin), default=None)
+        due = now if since is None else plan.schedule.due(since, since, now).at
+        if failed is not None and status.get("Failures") and plan.created_at < failed <= now + margin:
+            pause_ms = limits.SHARD_SNAPSHOT_RETRY_MS * 2 ** min(status["Failures"] - 1, 20)
+            return max(due, failed + timedelta(milliseconds=min(pause_ms, limits.SHARD_SNAPSHOT_RETRY_MS_MAX)))
+        return due
+
+    def _is_due_here(self, schedule: Value) -> bool:
+        if schedule["task"].get("Disabled") or self._responsible(schedule) != self._state.driver.node_id:
+            return False
+        return self._due(schedule) <= self._around.clock.now()
+
+    # ------------------------------------------------------------ runs
+
+    async def run(self) -> None:
+        while not self._is_stopping:
+            for name, schedule in self._all().items():
+                if schedule["id"] not in self._running and self._is_due_here(schedule):
+                    self._running.add(schedule["id"])
+                    self._tasks.start(f"snapshot schedule {name}", self._run_once(name, schedule["id"]))
+            await asyncio.sleep(limits.BACKUP_LOOK_MS / 1_000)
+
+    async def stop(self) -> None:
+        self._is_stopping = True
+        await self._tasks.cancel()
+
+    async def _run_once(self, name: str, id: int) -> None:
+        try:
+            await self._state.driver.read_barrier()  # a node that was frozen or cut off finds out first
+            schedule = self._all().get(name)
+            if schedule is not None and schedule["id"] == id and self._is_due_here(schedule):
+                status = await self._snapshot(schedule)
+                await self._state.driver.propose("shards.put_status", {"name": name, "id": id, "status": status})
+        except PynoriError as error:
+            log.info("snapshots", f"the schedule {name} waits for the cluster: {error.message}")
+        finally:
+            self._running.discard(id)
+
+    async def _snapshot(self, schedule: Value) -> dict[str, Any]:
+        """Write a snapshot to each destination, even if some fail. Return the fields that change in the status."""
+        plan, began = _plan(schedule), self._around.clock.now()
+        cluster = hashlib.sha256(self._state.topology_id.encode()).hexdigest()[:16]
+        mark, key = f"task-{plan.id}-{cluster}", self._snapshots.key_for(plan.configuration)
+        snapshots, errors = [], []
+        for kind in plan.configuration.destinations:
+            try:
+                destination = await asyncio.to_thread(self._snapshots.destination, plan.configuration, kind)
+                snapshots.append(await self._snapshots.take(destination, None, key, mark))
+                if not self._state.gossip.clock_watch.doubt():
+                    await asyncio.to_thread(_delete_expired, destination, mark, plan.retention, began)
+            except PynoriError as error:
+                errors.append(error.message)
+        node, now = self._around.table.name(self._state.driver.node_id), self._around.clock.now()
+        if errors:
+            text = "; ".join(errors)[: limits.REPORT_REASON_SIZE_MAX]
+            log.error("snapshots", f"the schedule {plan.name} has failed: {text}")
+            failures = schedule["status"].get("Failures", 0) + 1
+            label = self._around.table.label(self._state.driver.node_id)
+            return {"LastFailureAt": wire_time(now), "Failures": failures, "Error": f"on node {label}: {text}"}
+        return {
+            "LastSuccessAt": wire_time(began), "LastNode": node, "LastFiles": [file.address for file in snapshots],
+            "LastSizeBytes": snapshots[0].size_bytes, "Failures": 0, "Error": None,
+        }  # fmt: skip
+
+    # ------------------------------------------------------------ for operators
+
+    def problems(self) -> list[Problem]:
+        problems = []
+        long_ago = self._around.clock.now() - timedelta(milliseconds=limits.BACKUP_LATE_MS)
+        for name, schedule in self._all().items():
+            if schedule["task"].get("Disabled"):
+                continue
+            responsible, error = self._responsible(schedule), schedule["status"].get("Error")
+            if self._around.table.is_down(responsible):
+                error = "because its node is down"
+            elif not error and self._due(schedule) < long_ago:
+                error = "because its snapshot is overdue"
+            if error:
+                problems.append(Problem(f"snapshots/{name}", f"the snapshot schedule {name} fails {error}"))
+        return problems
+
+    def families(self) -> Iterator[Metric]:
+        last = GaugeMetricFamily(
+            "kv_snapshot_last_success_timestamp_seconds",
+            "When the last successful snapshot of a schedule began, in Unix time; 0 without one.",
+            labels=["schedule"],
+        )
+        failures = GaugeMetricFamily(
+            "kv_snapshot_failures", "Failed runs of a schedule since its last success.", labels=["schedule"]
+        )
+        for name, schedule in self._all().items():
+            at = definition.time_in(schedule["status"], "LastSuccessAt")
+            last.add_metric([name], 0 if at is None else at.timestamp())
+            failures.add_metric([name], schedule["status"].get("Failures", 0))
+        yield last
+        yield failures
+
+
+def _plan(schedule: Value) -> Plan:
+    return definition.plan_of({**schedule["task"], "TaskId": schedule["id"]})
+
+
+def _delete_expired(destination: Destination, mark: str, retention: Retention, now: datetime) -> None:
+    chains = list(map(snapshot_files.as_chain, snapshot_files.listed(destination, {snapshot_files.ALL}, mark)))
+    for chain in retention.expired(chains, now):
+        destination.delete(chain.folder)
+    if isinstance(destination, Folder):  # also delete the unfinished files of killed runs
+        for path in destination.path.glob(f"*.{mark}{snapshot_files.SUFFIX}{UNFINISHED_SUFFIX}"):
+            if names.time_of(path.name) < now:
+                destination.delete(path.name)

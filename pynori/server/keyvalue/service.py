@@ -1,0 +1,395 @@
+"""The key-value service of a node with an RpcAddress: it registers the node, and keeps its replicas open.
+
+The node first settles in its cluster and waits until all nodes know the service's commands. Then it opens its host and
+registers. The handlers of gRPC and HTTP reach everything through this class.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Collection, Iterator
+from pathlib import Path
+from typing import Any
+
+from prometheus_client.metrics_core import Metric
+from pynori_core.base import EngineError
+
+from pynori import limits
+from pynori.cluster.membership.swim_types import Liveness
+from pynori.cluster.model import keyvalue, topology
+from pynori.cluster.state import ClusterState
+from pynori.config import Settings
+from pynori.errors import Forbidden, OperationFailed, PynoriError, Unavailable
+from pynori.keyvalue.host import Host
+from pynori.keyvalue.keys import Keys
+from pynori.rpc.messages import ClusterView, ShardInfo
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.system.rand import Rand
+from pynori.runtime.time.clock import Clock
+from pynori.security.key_ring import KeyRing
+from pynori.server.base.service import Service
+from pynori.server.keyvalue import health, metrics
+from pynori.server.keyvalue.hosting import Hosting, Surroundings, has_former_files, note_old_copy
+from pynori.server.keyvalue.schedules import Schedules
+from pynori.server.keyvalue.snapshots import Snapshots
+from pynori.server.keyvalue.table import ShardTable
+from pynori.server.keyvalue.transfers import transfer
+from pynori.server.keyvalue.upgrade import is_upgraded, upgrade
+from pynori.server.keyvalue.views import Views
+from pynori.server.services.claims import CLAIM_ADVICE, CLAIMED, Claim
+from pynori.server.services.disk_watch import DiskWatch
+from pynori.server.services.seeds import Seeds
+
+_AWAITS_UPGRADE = "the key-value service starts when every node has told its version, and none runs an older one"
+_OUTGROWN = "this node was started from a copy of its files that is older than the other nodes"
+_HAS_LEFT = "this node has the shards of a cluster that it has left"
+_NOT_OPEN = "the shards of this node were not open. Repeat the command if they do not start to vote."
+_LOST_FOLDER = "node {} has lost its folder Shards. See /health there for what to do."
+
+
+class KvService(Service):
+    """Belongs to one event loop."""
+
+    def __init__(
+        self, state: ClusterState, settings: Settings, clock: Clock, rand: Rand, directory: Path | None,
+        ring: KeyRing | None, seeds: Seeds, claim: Claim, disk_watch: DiskWatch | None,
+    ) -> None:  # fmt: skip
+        self._state = state
+        self._loop = asyncio.get_running_loop()
+        self._settings = settings
+        self._seeds = seeds
+        seeds.shards_in_doubt = self.shards_in_doubt
+        self._disk_watch = disk_watch
+        self.table = ShardTable(state)
+        views = Views(self.table, settings)
+        key = None if ring is None else ring.system
+        self._around = Surroundings(
+            state, self.table, views, settings, clock, rand, directory, key, clock.monotonic_ms()
+        )
+        self._claim = claim
+        self._hosting: Hosting | None = None
+        self._address = ""  # of gRPC, once the server listens there
+        self._failure: Problem | None = None  # why the host is not open
+        self._refusal: Problem | None = None  # why this node is not registered
+        self._writes_refused = ""
+        self.files_lost = ""  # why it stores no puts until the next start; set by `FileWatch`
+        self._earlier_leader_changes = 0  # of hosts that were closed
+        self._changed = asyncio.Event()
+        self._may_register = asyncio.Event()
+        self._serves = asyncio.Event()
+        self._switching = asyncio.Lock()
+        self._upgrading: asyncio.Task[None] | None = None
+        self._is_stopping = False
+        self._has_former_files = False  # of shards that it had under another raft id
+        # An old copy of the cluster's state may lack shards in which this node has voted.
+        self._is_behind = state.driver.guard.is_active
+        self.snapshots = Snapshots(self._around, self.hosting, None if ring is None else ring.master)
+        self.schedules = Schedules(self._around, self.snapshots)
+        self.table.listeners.add(self._table_changed)
+
+    # ------------------------------------------------------------ for handlers
+
+    @property
+    def store(self) -> Keys:
+        """Raises: Unavailable."""
+        return self.hosting().host.keys
+
+    def hosting(self) -> Hosting:
+        """Raises: Unavailable, with the reason why this node cannot serve keys."""
+        if self._hosting is None or not self._serves.is_set():
+            problem = self._failure or self._refusal
+            reason = self._obstacle() or (problem.text if problem else "this node is starting")
+            raise Unavailable(f"the key-value service is not available: {reason}")
+        return self._hosting
+
+    async def wait_until_serving(self, timeout_ms: float) -> None:
+        """For a call that has come while this node joins its cluster. `store` then tells whether it has."""
+        await _within(self._serves, timeout_ms)
+
+    def ready_host(self, needs_upgrade: bool) -> Host | None:
+        """Return the host if a call can begin at once. `needs_upgrade` says that the call needs format 2."""
+        if self._hosting is None or not self._serves.is_set() or (needs_upgrade and not is_upgraded(self._state)):
+            return None
+        return self._hosting.host
+
+    async def wait_for_host(self, needs_upgrade: bool, timeout_ms: float) -> Host:
+        """Return the host, after waiting for so long for the node to serve. Raises: Unavailable, UpgradeRequired."""
+        if (host := self.ready_host(needs_upgrade)) is not None:
+            return host
+        await self.wait_until_serving(timeout_ms)
+        self.hosting()
+        if needs_upgrade:
+            if self._upgrading is None or self._upgrading.done():  # all calls that arrive meanwhile share it
+                self._upgrading = asyncio.create_task(upgrade(self._state))
+                self._upgrading.add_done_callback(lambda task: task.cancelled() or task.exception())
+            await asyncio.shield(self._upgrading)
+        return self.hosting().host
+
+    def view(self) -> ClusterView:
+        """The same object for as long as nothing changes."""
+        return self._around.views.view()
+
+    def listen_view(self, changed: Callable[[], None]) -> None:
+        self.table.listeners.add(lambda shards, is_general: changed())
+
+    async def snapshot_shard(self, shard: int, destination: str) -> ShardInfo:
+        """destination: a folder of this node; "" for the default one."""
+        made = await self.snapshots.of_one_shard(shard, destination)
+        return ShardInfo(shard, self.view().shards[shard].replicas, made)
+
+    async def restore_shard(self, shard: int, source: str) -> ShardInfo:
+        """source: a snapshot, or a folder for its newest one of the shard; "" for the default folder."""
+        restored = await self.snapshots.restore_one_shard(shard, source)
+        return ShardInfo(shard, self.view().shards[shard].replicas, restored)
+
+    async def transfer_shard(self, wanted: ShardInfo) -> ShardInfo:
+        await transfer(self._around, self.hosting(), wanted)
+        return self.view().shards[wanted.id]
+
+    def accept(self, hello: dict[str, Any]) -> Channel:
+        """Another node opens a channel for its shards. Raises: Forbidden, Unavailable."""
+        self._state.driver.transport.check(hello)
+        if topology.is_removed(self._state.topology, hello.get("id")):
+            raise Forbidden(f"node {hello.get('node')} was removed from the cluster")
+        if self._hosting is None or self._hosting.is_outdated:
+            raise Unavailable("the shards of this node are not open yet")
+        return self._hosting.links.accept(hello)
+
+    @property
+    def folder(self) -> Path | None:
+        """The folder of the shards while they are open."""
+        return None if self._hosting is None else self._hosting.folder
+
+    def reconnect(self) -> None:
+        """This node has another certificate for its peers."""
+        if self._hosting is not None:
+            self._hosting.links.open_anew()
+
+    def shards_in_doubt(self) -> list[int]:
+        """Return the shards whose replicas on this node may be old or lost, and have not caught up."""
+        return [] if self._hosting is None else self._hosting.host.summary().in_doubt
+
+    def resume_voting(self) -> bool:
+        """Take the files as they are, without telling watchers, and return whether a shard was abstaining."""
+        if (hosting := self._hosting) is None:
+            return False
+        was_abstaining = bool(self.shards_in_doubt())
+        hosting.resume_voting()
+        self._look_at_disk(hosting)
+        return was_abstaining
+
+    async def accept_files(self) -> str:
+        """Record that shards may lose writes, and resume voting. Return a warning, or an empty string."""
+        if (hosting := self._hosting) is None:
+            return _NOT_OPEN if self._is_behind else ""
+        warning = await hosting.accept_files()
+        if hosting is not self._hosting:
+            return _NOT_OPEN
+        self._look_at_disk(hosting)
+        return warning
+
+    # ------------------------------------------------------------ life
+
+    async def open(self) -> None:
+        if self._seeds.is_settled:
+            await self._state.found()
+        if (directory := self._around.directory) is not None:
+            if self._is_behind and self._state.driver.guard.is_certain:
+                await asyncio.to_thread(note_old_copy, directory)
+            self._has_former_files = await asyncio.to_thread(has_former_files, directory, self._state.driver.node_id)
+        await self._keep_hosting()
+
+    async def announce(self, address: str) -> None:
+        """The server listens for gRPC. A node that is a cluster by itself serves keys when this returns."""
+        self._address = address
+        self._may_register.set()
+        self._changed.set()
+        if self._seeds.is_settled and self._state.driver.is_alone:
+            await self._register()
+
+    async def run(self) -> None:
+        await asyncio.gather(self._follow(), self._stay_registered(), self.schedules.run())
+
+    async def stop(self) -> None:
+        await self.schedules.stop()
+        async with self._switching:
+            self._is_stopping = True
+            if self._hosting is not None and len(self.table.nodes) > 1:
+                self._hosting.host.hand_over()
+                await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
+            await self._close_hosting()
+
+    async def _follow(self) -> None:
+        while self._is_behind:
+            try:
+                await self._state.driver.read_barrier()
+                self._is_behind = False
+            except PynoriError:
+                await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
+        pause_ms: int = limits.SHARD_LOOK_MS
+        while True:
+            await self._keep_hosting()
+            if self._hosting is not None:
+                self._look_at_serving()
+                self._hosting.look()
+                self._look_at_disk(self._hosting)
+            pause_ms = min(2 * pause_ms, limits.DISK_RECOVERY_MS_MAX) if self._failure else limits.SHARD_LOOK_MS
+            await _within(self._changed, pause_ms if self._seeds.is_settled else limits.SHARD_REPORT_MS)
+            self._changed.clear()
+
+    def _table_changed(self, shards: Collection[int], is_general: bool) -> None:
+        if self._hosting is not None:
+            self._hosting.changed(shards, is_general)
+        if is_general:
+            self._look_at_serving()
+            self._changed.set()
+
+    def _look_at_serving(self) -> None:
+        hosting = self._hosting
+        serves = hosting is not None and not hosting.is_outdated and hosting.node_id in self.table.nodes
+        self._serves.set() if serves and not self._obstacle() else self._serves.clear()
+
+    def _obstacle(self) -> str:
+        """Why this node must not serve keys; "": it may."""
+        state = self._state
+        if self._is_behind:
+            return "this node's files may be an old copy, and it has not caught up with its cluster yet"
+        if self._loop.time() - state.driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
+            return _OUTGROWN
+        # As a cluster of one, it would tell the clients of its former cluster that no key exists.
+        if self._claim.holds:
+            return CLAIMED
+        if self._has_former_files and state.driver.is_alone and self.table.layout is None:
+            return _HAS_LEFT
+        if state.driver.node_id in self.table.nodes:
+            return ""
+        if state.was_removed:
+            return "this node was removed from its cluster"
+        if not self._seeds.is_settled or state.node_tag not in topology.nodes(state.topology) or not state.topology_id:
+            return "this node has not joined its cluster yet"
+        # A command of the service would stop an older node. Once one is in the log, no such node is left.
+        all_know_it = state.knows_all_levels() and not state.nodes_below(keyvalue.LEVEL)
+        return "" if all_know_it or keyvalue.NODES in state.tables["cluster"] else _AWAITS_UPGRADE
+
+    async def _keep_hosting(self) -> None:
+        async with self._switching:
+            hosting = self._hosting
+            if hosting and (hosting.is_outdated or hosting.host.needs_restart or self._obstacle() == _OUTGROWN):
+                await self._close_hosting()
+            if self._hosting is not None or self._obstacle() or self._is_stopping:
+                return
+            try:
+                self._hosting, self._failure, self._writes_refused = await Hosting.open(self._around), None, ""
+            except (PynoriError, EngineError, OSError) as error:
+                text = f"the shards of this node cannot be opened: {error}"
+                self._failure = Problem("shards-files", text, health.REPAIR, severity=Severity.CRITICAL)
+                log.error("shards", text)
+                return
+            self._look_at_disk(self._hosting)
+            self._look_at_serving()
+            self._may_register.set()
+
+    async def _close_hosting(self) -> None:
+        hosting, self._hosting = self._hosting, None
+        self._look_at_serving()
+        if hosting is not None:
+            self._earlier_leader_changes += hosting.host.counters()["leader_changes"]
+            await hosting.close()
+
+    async def _stay_registered(self) -> None:
+        while True:
+            await self._register()
+            await _within(self._may_register, limits.PEER_RETRY_MS_MAX)
+            self._may_register.clear()
+
+    async def _register(self) -> None:
+        hosting, settings = self._hosting, self._settings
+        if hosting is None or hosting.is_outdated or not self._address:
+            return
+        own = {"name": settings.node_id or "", "address": self._address, "zone": settings.zone or ""}
+        if own.items() <= self.table.nodes.get(hosting.node_id, {}).items():
+            return
+        try:
+            await self._state.driver.propose("shards.register", {"id": hosting.node_id, **own})
+            self._refusal = None
+        except OperationFailed as error:
+            self._refusal = Problem("shards-name", error.message, "Give each node its own name, and restart this one.")
+        except PynoriError as error:
+            log.debug("shards", f"this node cannot register for the key-value service now: {error.message}")
+
+    def _look_at_disk(self, hosting: Hosting) -> None:
+        space, reason = None if self._disk_watch is None else self._disk_watch.last, ""
+        if space is not None:
+            hosting.host.set_spare_space(space.free_bytes - space.refuse_bytes)
+        if space is not None and space.refuses:
+            reason = (
+                f"the disk of node {self.table.label(hosting.node_id)} has less than {space.refuse_bytes:,} bytes free "
+                "(Storage.FreeSpaceRefusePercent, Storage.FreeSpaceRefuseInMb); reads and deletions continue"
+            )
+        waits_for_files = hosting.host.waits_for_files()
+        if waits_for_files:  # puts to other shards would be lost when the folder is put back
+            reason = _LOST_FOLDER.format(self.table.label(hosting.node_id))
+        reason = self.files_lost or reason
+        if reason != self._writes_refused:
+            self._writes_refused = reason
+            hosting.host.refuse_writes(reason, has_lost_files=waits_for_files or bool(self.files_lost))
+
+    # ------------------------------------------------------------ for operators
+
+    def is_ready(self) -> bool:
+        """A node that waits for an upgrade of the others serves documents, and must stay in its load balancer."""
+        host = None if self._hosting is None else self._hosting.host
+        if host is not None and (host.should_be_avoided or host.waits_for_files() or host.last_replicas()):
+            return False
+        return (self._serves.is_set() and self._reaches_quorum()) or self._obstacle() == _AWAITS_UPGRADE
+
+    def _reaches_quorum(self) -> bool:
+        """Whether the cluster has a leader, or this node is in touch with enough nodes to elect one."""
+        state, driver = self._state, self._state.driver
+        if driver.is_cut_off or driver.is_leader or driver.hears_leader:
+            return not driver.is_cut_off
+        voters, connected = driver.membership.voters, driver.transport.connected()
+        sights = (state.gossip.sight(each) for each in voters if connected.get(each))
+        reached = (driver.node_id in voters) + sum(each is not None and each.state is Liveness.ALIVE for each in sights)
+        return reached >= topology.quorum(len(voters))
+
+    def problems(self) -> list[Problem]:
+        found = [each for each in (self._failure, self._refusal) if each is not None]
+        if self._obstacle() == _AWAITS_UPGRADE:
+            found.append(Problem("shards-upgrade", _AWAITS_UPGRADE, severity=Severity.HINT))
+        if self._obstacle() == _HAS_LEFT:
+            advice = "Add it to a cluster. To use it by itself, move its folder Shards away and restart it."
+            found.append(Problem("shards-left", _HAS_LEFT, advice))
+        if self._claim.holds:
+            text = f"this node serves no keys: {CLAIMED}"
+            found.append(Problem("shards-claimed", text, CLAIM_ADVICE, severity=Severity.CRITICAL))
+        has_lost_files = self.files_lost or (self._hosting is not None and self._hosting.host.waits_for_files())
+        if self._writes_refused and not has_lost_files:
+            advice = "Free disk space. Meanwhile puts succeed in the shards whose other replicas are a majority."
+            found.append(Problem("shards-disk", f"this node stores no puts: {self._writes_refused}", advice))
+        return found + health.problems(self._around, self._hosting) + self.schedules.problems()
+
+    def shards_health(self, first: dict[str, Any]) -> dict[str, Any]:
+        """The keys of `/health` about shards. first: what stands for shard 0 until this node has a replica of it."""
+        return health.shards_health(self._around, self._hosting, first)
+
+    def placement(self) -> dict[str, Any]:
+        return health.placement(self._around)
+
+    def leader_changes(self) -> int:
+        hosting = self._hosting
+        return self._earlier_leader_changes + (0 if hosting is None else hosting.host.counters()["leader_changes"])
+
+    def families(self) -> Iterator[Metric]:
+        yield from metrics.families(self._around, self._hosting)
+        yield from self.schedules.families()
+
+
+async def _within(event: asyncio.Event, timeout_ms: float) -> None:
+    """Wait until the event is set, or the time is over."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_ms / 1_000):
+            await event.wait()

@@ -1,0 +1,345 @@
+"""Takes snapshots of one shard or of all, and restores them, on any node that runs the service.
+
+Each shard is read at one instant and replaced atomically, but the shards one after the other. The loop talks to the
+host, and a thread of the job's own to the file; one part at a time is in memory.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncGenerator, Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
+from itertools import islice
+from pathlib import Path
+from typing import Any, NamedTuple, TypeVar
+
+from pynori import limits
+from pynori.backup.destinations import Destination, Folder
+from pynori.backup.files import mark_of
+from pynori.errors import (
+    AlreadyExists,
+    BackupDoesNotExist,
+    InvalidArgument,
+    OperationFailed,
+    Overloaded,
+    PynoriError,
+    RequestTimeout,
+    Unavailable,
+)
+from pynori.runtime.reporting import log
+from pynori.runtime.system.extras import require_extra
+from pynori.security.keys import Key
+from pynori.server.keyvalue import snapshot_files
+from pynori.server.keyvalue.hosting import IDENTITY_LEVEL, Hosting, Surroundings
+from pynori.server.keyvalue.reports import members_of
+from pynori.server.keyvalue.snapshot_files import ALL, SUFFIX, Reader, Summary, Writer, scope_of
+from pynori.server.keyvalue.transfers import check_shard
+from pynori.server.keyvalue.upgrade import is_upgraded, upgrade
+from pynori.server.keyvalue.waiting import Outcome
+from pynori.server.tasks.backups.definition import LOCAL, Configuration, Places
+
+T = TypeVar("T")
+DEFAULT_FOLDER = "KeyValueSnapshots"  # in Backup.LocalRootPath, or else in the data directory
+Progress = Callable[[int, int], object]  # shards that are done, and all; it raises to end the job
+
+
+@dataclass(frozen=True, slots=True)
+class Made:
+    address: str
+    shards: int
+    size_bytes: int
+
+
+class _Reached(NamedTuple):
+    term: int
+    position: int
+
+
+class _Job:
+    """The thread of one snapshot or restore. What it is given runs in order, also when a waiter was cancelled."""
+
+    def __init__(self) -> None:
+        self.executor = ThreadPoolExecutor(1, "pynori-snapshot")
+
+    async def do(self, work: Callable[..., T], *arguments: Any) -> T:
+        return await asyncio.get_running_loop().run_in_executor(self.executor, work, *arguments)
+
+
+class Snapshots:
+    def __init__(self, around: Surroundings, hosting: Callable[[], Hosting], master_key: Key | None) -> None:
+        self._around = around
+        self._hosting = hosting
+        self._master_key = master_key
+        self._places = Places(around.settings)
+        self._running = 0
+
+    @contextlib.contextmanager
+    def _job(self) -> Iterator[_Job]:
+        if self._running >= limits.SHARD_SNAPSHOTS_RUNNING_MAX:
+            raise Overloaded(f"{self._running} snapshots and restores are running (SHARD_SNAPSHOTS_RUNNING_MAX)")
+        job = _Job()
+        self._running += 1
+        try:
+            yield job
+        finally:
+            self._running -= 1
+            job.executor.shutdown(wait=False)
+
+    # ------------------------------------------------------------ where, and with which key
+
+    def key_for(self, configuration: Configuration) -> Key | None:
+        """With a master key the shards are encrypted, and so are snapshots unless a task says otherwise."""
+        return configuration.key or (None if configuration.encryption == "None" else self._master_key)
+
+    def destination(self, configuration: Configuration, kind: str) -> Destination:
+        return self._places.destination(configuration, kind)
+
+    def folder(self, text: str) -> Destination:
+        """A folder of this node; "" is the default one. Raises: InvalidArgument."""
+        settings = self._around.settings
+        root = settings.backup_root or (None if settings.run_in_memory else settings.data_dir)
+        default = None if root is None else Folder(root / DEFAULT_FOLDER)
+        if default is not None and (not text or Path(text) == default.path):
+            return default
+        if not text:
+            raise InvalidArgument("a server without a data directory has no default folder for snapshots. Name one.")
+        if "://" in text:
+            raise InvalidArgument("this call takes only a folder of the server. For a bucket, use: pynori shard")
+        return self.destination(Configuration("", {LOCAL: {"FolderPath": text}}, "", None, False, ()), LOCAL)
+
+    def located(self, text: str) -> tuple[Destination, str]:
+        """The folder and the name in the path of a snapshot; the name is "" if the path is that of a folder."""
+        if not text.endswith(SUFFIX):
+            return self.folder(text), ""
+        folder, slash, name = text.rpartition("/")
+        return self.folder(folder or slash), name
+
+    # ------------------------------------------------------------ snapshots
+
+    async def of_one_shard(self, shard: int, folder: str) -> str:
+        """Returns the path of the file. The default folder keeps the last few snapshots of each shard."""
+        destination = self.folder(folder)
+        made = await self.take(destination, shard, self._master_key)
+        if not folder:
+            await asyncio.to_thread(_delete_older, destination, shard)
+        return made.address
+
+    async def take(
+        self, destination: Destination, shard: int | None, key: Key | None, task_mark: str = "",
+        progress: Progress = lambda done, total: None,
+    ) -> Made:  # fmt: skip
+        """shard: None for all."""
+        around = self._around
+        self._check_files(shard)
+        if key is not None:
+            require_extra("security", "An encrypted snapshot")
+        began = around.clock.now()
+        await around.state.driver.read_barrier()  # so that every shard that was ever written is known here
+        shards = sorted(around.table.started) if shard is None else [shard]
+        name = snapshot_files.file_name(began, shard, task_mark)
+        writer = Writer(destination, name, key)
+        tries: dict[int, int] = {}
+        reached: dict[int, _Reached] = {}
+        with self._job() as job:
+            try:
+                await job.do(writer.begin)
+                for each in shards:
+                    tries[each] = 0
+                    if each in around.table.started:
+                        tries[each], reached[each] = await self._export(job, writer, each)
+                    progress(len(tries), len(shards))
+                summary = Summary(
+                    made_at=began, cluster=around.state.topology_id, shard_count=around.shard_count,
+                    is_whole=shard is None, tries=tries, key_mark=mark_of(key), shards_format=writer.format,
+                    highest_term=max((reach.term for reach in reached.values()), default=0),
+                    positions={number: reach.position for number, reach in reached.items()},
+                )  # fmt: skip
+                await job.do(writer.finish, summary)
+            except BaseException as error:
+                await job.do(writer.abandon, error)
+                raise
+        made = Made(destination.address_of(name), len(shards), writer.size_bytes)
+        log.info("snapshots", f"{made.address} has {made.shards} shards in {made.size_bytes:,} bytes")
+        return made
+
+    def _check_files(self, shard: int | None) -> None:
+        """Raise an error unless the shard, or with None every shard, exists and does not wait for lost files here."""
+        lost = self._hosting().host.summary().lost
+        if shard is not None:
+            check_shard(self._around, shard)
+        if waiting := [number for number in lost if shard in (None, number)]:
+            raise Unavailable(
+                f"most replicas of shard {waiting[0]} have lost their files. First restore the folders Shards "
+                "as /health says, or run `pynori cluster resume-voting`."
+            )
+
+    async def _export(self, job: _Job, writer: Writer, shard: int) -> tuple[int, _Reached]:
+        """Returns the number of the try that is whole, and how far the shard has got after it."""
+        attempt = 0
+        while True:
+            attempt += 1
+            try:
+                async with contextlib.aclosing(self._parts_of(shard)) as parts:
+                    async for part in parts:
+                        await job.do(writer.add, shard, attempt, part)
+                members = await members_of(self._hosting().host, shard)
+                return attempt, _Reached(members.term, await self._position(shard))
+            except (Unavailable, RequestTimeout) as error:
+                if attempt == limits.SHARD_EXPORT_TRIES_MAX:
+                    raise Unavailable(f"shard {shard} cannot be read: {error.message}") from error
+                await asyncio.sleep(attempt * limits.SHARD_REPORT_MS / 1_000)
+
+    async def _position(self, shard: int) -> int:
+        outcome = Outcome[int]()
+        self._hosting().host.position(shard, outcome)
+        return await outcome.next()
+
+    async def _parts_of(self, shard: int) -> AsyncGenerator[bytes, None]:
+        outcome: Outcome[bytes | None] = Outcome()
+        export = self._hosting().host.keys.export(shard, outcome)
+        try:
+            while True:
+                export.next()
+                if (part := await outcome.next()) is None:
+                    return
+                yield part
+        finally:
+            export.cancel()
+
+    # ------------------------------------------------------------ restores
+
+    async def restore_one_shard(self, shard: int, source: str) -> str:
+        return (await self.restore(*self.located(source), shard, None, may_replace=True)).address
+
+    async def restore(
+        self, source: Destination, name: str, shard: int | None, key: Key | None, may_replace: bool,
+        progress: Progress = lambda done, total: None,
+    ) -> Made:  # fmt: skip
+        """Replace a shard, or for None all that the snapshot has. name: "" for the newest snapshot at the source."""
+        around = self._around
+        self._check_files(shard)
+        if key is not None:
+            require_extra("security", "An encrypted snapshot")
+        with self._job() as job:
+            reader = Reader(source, await job.do(_chosen, source, name, shard))
+            try:
+                await job.do(reader.begin, [each for each in (key, self._master_key) if each is not None])
+                await around.state.driver.read_barrier()
+                shards = self._shards_to_restore(reader, shard)
+                if not may_replace:
+                    await self._require_empty(shards)
+                pieces, size_bytes = reader.pieces(), 0
+                while sizes := await job.do(_sizes_of_some, pieces):  # a damaged file must change nothing
+                    size_bytes += sum(sizes)
+                    progress(0, len(shards))
+                await self._prepare(reader.summary, shards, is_whole=shard is None and reader.summary.is_whole)
+                parts = _Parts(job, reader)
+                for done, each in enumerate(shards):
+                    await self._replace(each, parts, done)
+                    progress(done + 1, len(shards))
+            finally:
+                await job.do(reader.close)
+        log.warn("snapshots", f"{len(shards)} shards were replaced by those of {reader.address}")
+        return Made(reader.address, len(shards), size_bytes)
+
+    def _shards_to_restore(self, reader: Reader, shard: int | None) -> list[int]:
+        summary, count = reader.summary, self._around.shard_count
+        if summary.shard_count != count:
+            raise InvalidArgument(
+                f"{reader.address} is of a cluster with {summary.shard_count} shards, and this one has {count}. "
+                f"Restore it to a new cluster with KeyValue.TotalShards={summary.shard_count}."
+            )
+        if shard is not None and not summary.has(shard):
+            raise InvalidArgument(f"{reader.address} does not hold shard {shard}")
+        if shard is not None:
+            return [shard]
+        return sorted({*summary.tries, *(self._around.table.started if summary.is_whole else ())})
+
+    async def _require_empty(self, shards: list[int]) -> None:
+        for shard in filter(self._around.table.started.__contains__, shards):
+            async with contextlib.aclosing(self._parts_of(shard)) as parts:
+                if await anext(parts, None):
+                    raise AlreadyExists(f"shard {shard} has keys. To overwrite them, use --replace or 'Replace'.")
+
+    async def _prepare(self, summary: Summary, shards: list[int], is_whole: bool) -> None:
+        """Do what a restore needs beforehand, as far as the versions of the nodes allow."""
+        state = self._around.state
+        if summary.shards_format > 1 or await state.supports(IDENTITY_LEVEL):
+            await upgrade(state)
+            if summary.cluster != state.topology_id or await self._is_behind(summary, shards):
+                await self._leave_foreign_terms(shards, summary, is_whole)
+
+    async def _is_behind(self, summary: Summary, shards: list[int]) -> bool:
+        """Return whether the cluster has forgotten some of its own snapshot, as after a start from old files."""
+        for shard in filter(summary.positions.__contains__, shards):
+            if shard not in self._around.table.started or await self._position(shard) < summary.positions[shard]:
+                return True
+        return False
+
+    async def _leave_foreign_terms(self, shards: list[int], summary: Summary, is_whole: bool) -> None:
+        """Make sure that no version of the snapshot's cluster is also one here, and so satisfies a condition.
+
+        That cluster may have gone on after the snapshot, and may itself have been restored. The time in seconds is
+        above its terms in either case, if they are not ahead of the clock, as after repeated jumps; the new terms then
+        keep that lead. It may also have used further shards, so with `is_whole` all begin there.
+        """
+        host = self._hosting().host
+        lead = max(0, summary.highest_term + 1 - int(summary.made_at.timestamp()))
+        least_term = int(max(self._around.clock.now(), summary.made_at).timestamp()) + lead
+        if is_whole:
+            await self._around.state.driver.propose("shards.raise_terms", {"least_term": least_term})
+        outcomes = [Outcome[None]() for _ in shards]
+        for shard, outcome in zip(shards, outcomes, strict=True):
+            host.raise_term(shard, least_term, outcome, limits.KV_TIMEOUT_MS_MAX)
+        for outcome in outcomes:
+            await outcome.next()
+
+    async def _replace(self, shard: int, parts: _Parts, done: int) -> None:
+        requests: Outcome[Callable[[bytes | None], None] | None] = Outcome()  # None: it is done
+        self._hosting().host.keys.restore(shard, requests, requests, forgets=is_upgraded(self._around.state))
+        try:
+            while give := await requests.next():
+                give(await parts.next_of(shard))
+        except PynoriError as error:
+            raise OperationFailed(
+                f"the restore has stopped at shard {shard}, after {done} others: {error.message}. Run it again."
+            ) from error
+
+
+class _Parts:
+    """The parts of a file, asked for shard by shard in rising order."""
+
+    def __init__(self, job: _Job, reader: Reader) -> None:
+        self._job = job
+        self._parts = reader.parts()
+        self._ahead: tuple[int, bytes] | None = (-1, b"")
+
+    async def next_of(self, shard: int) -> bytes | None:
+        while self._ahead is not None and self._ahead[0] < shard:
+            self._ahead = await self._job.do(next, self._parts, None)
+        if self._ahead is None or self._ahead[0] != shard:
+            return None
+        part, self._ahead = self._ahead[1], (-1, b"")
+        return part
+
+
+def _sizes_of_some(pieces: Iterator[bytes]) -> list[int]:
+    return [len(each) for each in islice(pieces, 16)]
+
+
+def _chosen(source: Destination, name: str, shard: int | None) -> str:
+    if name:
+        found = [entry.name for entry in source.list() if entry.name == name]
+    else:
+        found = snapshot_files.listed(source, {ALL, scope_of(shard)})
+    if not found:
+        what = name or f"snapshot of {'all shards' if shard is None else f'shard {shard}'}"
+        raise BackupDoesNotExist(f"there is no {what} in {source}")
+    return found[-1]
+
+
+def _delete_older(destination: Destination, shard: int) -> None:
+    for name in snapshot_files.listed(destination, {scope_of(shard)}, "")[: -limits.SHARD_SNAPSHOTS_KEPT]:
+        destination.delete(name)

@@ -1,0 +1,1 @@
+"""The parts that an open database has because it is a shard."""

@@ -1,0 +1,60 @@
+"""The replication links over which a shard's documents reach the groups that replace it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import Shard, ShardMap, State
+from pynori.replication.outgoing import Destination
+from pynori.sharding.balancing import balancing_of
+from pynori.sharding.resharding import feed_name, targets_of
+
+
+def feeds(shard_map: ShardMap, name: str, node: str, urls: Mapping[str, str]) -> list[Destination]:
+    """Return where the instance of the group `name` on a node sends its documents.
+
+    During the copy, the first Member of each source feeds the first Member of each target, whose own group spreads
+    them. After the switch, every instance of a retired group feeds every complete instance of its successors. That
+    brings them the writes of an instance that was cut off, and proves that it may be deleted.
+    """
+    own = shard_map.group(name)
+    if own is None:
+        return []
+    if own.state is State.RETIRED:
+        receivers = [
+            (shard, tag)
+            for shard in successors(shard_map, own)
+            for tag in database_topology.complete_copies(shard.topology)
+        ]
+        return [_destination(shard, tag, urls, 0) for shard, tag in receivers]
+    if shard_map.resharding is None or own not in shard_map.sources or own.members[0] != node:
+        return []
+    rate = shard_map.resharding["BytesPerSecond"]
+    own_rate = max(1, rate // len(shard_map.sources)) if rate else 0
+    return [_destination(target, target.members[0], urls, own_rate) for target in targets_of(shard_map, own)]
+
+
+def move_rate(record: Record, node: str) -> int:
+    """Return the bytes per second that a sibling may get. Only the copy for the move of a shard has a limit."""
+    known = record["Topology"]
+    is_moving = node in known["Promotables"] and node in database_topology.moves(known).values()
+    return balancing_of(record["Settings"]).bytes_per_second if is_moving and sharding.is_shard(record) else 0
+
+
+def successors(shard_map: ShardMap, retired: Shard) -> list[Shard]:
+    """Return the shards that hold the buckets of a retired group now."""
+    return shard_map.shards_with(retired.buckets)
+
+
+def _destination(shard: Shard, node: str, urls: Mapping[str, str], bytes_per_second: int) -> Destination:
+    return Destination(
+        feed_name(shard, node),
+        shard.name,
+        (urls.get(node, ""),),
+        is_internal=False,
+        successor=shard.group_id,
+        buckets=sharding.bitmap(shard.buckets),
+        bytes_per_second=bytes_per_second,
+    )

@@ -1,0 +1,178 @@
+"""The part of an open database that makes it an instance of a shard. In an unsharded database it does nothing."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+from pynori_core.base import xxh3_64_of
+
+from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.records import Record
+from pynori.cluster.model.sharding import ORIGINAL, SHARD, Shard, State
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.documents.kinds import BUCKETS_NOTE, note_command
+from pynori.errors import DatabaseLoadFailure, PynoriError
+from pynori.limits import MIB
+from pynori.parts.part import Part
+from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.system.rand import Rand
+from pynori.runtime.threadsafe.cache import LruCache
+from pynori.server.base.operations import Operation
+from pynori.sharding.copy_guard import CopyGuard, CopySpace
+from pynori.sharding.instance import ShardInstance
+from pynori.sharding.intents import RESULTS_KEPT, LateResults
+from pynori.sharding.shards import Network, Shards
+
+RESPONSES_SIZE_BYTES: Final = 2 * MIB
+LOOK_S: Final = 0.25  # between two looks at the batches that a failure has interrupted
+# Positions with a hash of the buckets and of the group for which the files were made.
+BUCKETS_MARK: Final = "shard/buckets"
+GROUP_MARK: Final = "shard/group"
+RESHARDING: Final = "a resharding"  # the name under which tombstones are held
+
+
+@dataclass(frozen=True, slots=True)
+class ShardHost:
+    """What the shards on one node share."""
+
+    network: Network
+    rand: Rand
+    copy_space: CopySpace
+    late_results: LateResults = field(default_factory=lambda: LateResults(RESULTS_KEPT))
+    # Each hears of the operations of all databases, with the name of their group.
+    operation_watchers: set[Callable[[str, Operation], None]] = field(default_factory=set)
+
+
+class DatabaseShard(Part):
+    """Attaches a `ShardInstance` to the database for as long as its record is a shard's."""
+
+    def __init__(self, database: Database, record: Record, state: ClusterState, host: ShardHost | None) -> None:
+        self.instance: ShardInstance | None = None
+        self.request_count = 0  # of the requests for the whole database that are running here
+        self.filled_etag = 0  # up to which its items are copies from a resharding's sources, as far as it knows
+        # Of the latest writes with request ids, by the id and the hash of the request.
+        self.responses = LruCache[tuple[bytes, int], asyncio.Future[Any]](RESPONSES_SIZE_BYTES)
+        self.on_look: Callable[[], None] = lambda: None
+        self._database = database
+        self._state = state
+        self._host = host
+        self._was_resharded = False  # tombstones are held under RESHARDING
+        self._tasks = Tasks()
+        self._looking: asyncio.Task[None] | None = None
+        self.follow(record)
+
+    async def open(self) -> None:
+        """Refuse files that a deletion has kept, if they hold other documents than this shard's. Mark new ones."""
+        if self.instance is None or (shard := self.instance.shard).number == ORIGINAL:
+            return
+        database = self._database
+        marks = {BUCKETS_MARK: _mark(sharding.describe(shard.buckets)), GROUP_MARK: _mark(shard.group_id)}
+        stored = {name: database.position(name) for name in marks}
+        # A database that is created again takes over its old folders, as an unsharded one does. A target must be empty.
+        checked = list(marks) if shard.state is State.FILLING else [BUCKETS_MARK]
+        if any(stored[name] not in (0, marks[name]) for name in checked):
+            raise DatabaseLoadFailure(
+                f"the folder {database.directory} holds another shard than {shard.title}. It was left by a deleted "
+                "database, or put in the wrong place. Keep it elsewhere, and try again."
+            )
+        if stored != marks:
+            batch = database.batch()
+            for name, mark in marks.items():
+                batch.set_position(name, mark)
+            note_command(*BUCKETS_NOTE, msgspec.json.encode(shard.buckets)).add(batch)
+            await database.submit_here(batch)
+
+    def follow(self, record: Record) -> None:
+        if not sharding.is_shard(record):
+            self._detach()
+            return
+        shard = Shard.of(record)
+        if self.instance is None:
+            self._attach(shard)
+        assert self.instance is not None
+        self.instance.follow(shard, record[SHARD]["Since"])
+        self.instance.is_leaving = database_topology.is_retired(shard.topology, self._state.node_tag)
+        self._keep_tombstones(shard)
+
+    def _attach(self, shard: Shard) -> None:
+        assert self._host is not None, "a server gives all of its databases a host"
+        shards = Shards(self._host.network, sharding.plain_name(shard.name))
+        guard = CopyGuard(shard, self._state.node_tag, self._host.copy_space)
+        self.instance = self._database.neighbours = ShardInstance(
+            self._database, shard, shards, self._host.rand, guard, self._host.late_results
+        )
+        self._looking = self._tasks.start(f"batches of {shard.name}", self._look(self.instance))
+
+    def _detach(self) -> None:
+        """A conversion was cancelled. The writes that wait at the fence go to this database."""
+        if self.instance is not None and self._looking is not None:
+            self.instance.end_sharding()
+            self._looking.cancel()
+            self._database.tombstones.release(RESHARDING)
+            self.instance = self._database.neighbours = None
+
+    def _keep_tombstones(self, shard: Shard) -> None:
+        """Keep all tombstones while documents may still come from another group, or go to one.
+
+        Another instance may take over a copy and start it from the beginning, and a retired one may return much later.
+        """
+        if self._state.node_tag in shard.topology["Promotables"]:
+            self._database.tombstones.hold_a_while(0)  # for the watches of the instance that it replaces in a move
+        shard_map = self._state.sharded.maps.get(shard.name.lower())
+        others = () if shard_map is None else (group for group in shard_map.groups if not group.is_current)
+        if any(sharding.intersection(group.buckets, shard.buckets) for group in others):
+            self._database.tombstones.hold(RESHARDING, 0)
+            self._was_resharded = True
+        elif self._was_resharded:
+            self._was_resharded = False
+            self._database.tombstones.hold_a_while(0)  # for the watches whose positions are those of a source
+            self._database.tombstones.release(RESHARDING)
+
+    async def _look(self, instance: ShardInstance) -> None:
+        await asyncio.gather(self._resolve_batches(instance), self._drop_copies(instance))
+
+    async def _resolve_batches(self, instance: ShardInstance) -> None:
+        while True:
+            await asyncio.sleep(LOOK_S)
+            await instance.look()
+            self.on_look()
+
+    async def _drop_copies(self, instance: ShardInstance) -> None:
+        """This calls no other node, so that one which hangs cannot make the copies pile up."""
+        while True:
+            await asyncio.sleep(LOOK_S)
+            with suppress(PynoriError):
+                await instance.copies.drop_applied()
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether no batch over several shards needs this instance any more."""
+        return self.instance is None or self.instance.is_settled
+
+    def operation_changed(self, operation: Operation) -> None:
+        """Tell the clients that watch the sharded database through any node."""
+        if self._host is not None and self.instance is not None:
+            for watcher in self._host.operation_watchers:
+                watcher(self._database.name, operation)
+
+    def problems(self) -> list[Problem]:
+        return [] if self.instance is None else self.instance.problems()
+
+    def is_busy(self) -> bool:
+        return self.instance is not None
+
+    async def close(self) -> None:
+        await self._tasks.cancel()
+        if self.instance is not None:
+            await self.instance.close()
+
+
+def _mark(text: str) -> int:
+    return xxh3_64_of(text.encode()) or 1

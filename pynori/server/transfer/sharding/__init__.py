@@ -1,0 +1,1 @@
+"""Dumps, exports and restores of sharded databases."""

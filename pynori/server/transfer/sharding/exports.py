@@ -1,0 +1,51 @@
+"""What all exports of a sharded database share: each shard streams items that threads make from its part of a cut."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from functools import partial
+from typing import Any
+
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.runtime.net.calls import Items, Streamed
+from pynori.runtime.scheduling.jobs import Job
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.server import Server
+from pynori.server.sharding.cuts import latest_index, take_at_cut
+from pynori.sharding.cuts import Cut
+
+
+async def open_exports(server: Server, database: str, call: str, *arguments: Any) -> list[Streamed]:
+    """Return the stream of each shard, for a call that `export_at_cut` serves. Raises ShardMoved, ShardUnavailable."""
+    shards = server.sharding.shards(database)
+    cut = Cut(shards, shards.map.all_shards(), partial(latest_index, server.databases, server.state))
+    return await cut.open_streams(call, lambda shard: arguments)
+
+
+async def export_at_cut(
+    server: Server, opened: OpenDatabase, orders: Items, items_of: Callable[[DocumentSnapshot], Iterator[Any]]
+) -> Items:
+    """Return the items of this shard's snapshot. None of them may be None."""
+    snapshot = await take_at_cut(opened, server.state, orders, lambda index: opened.database.snapshot())
+    return _ExportedItems(server, opened, snapshot, items_of(snapshot))
+
+
+class _ExportedItems(AsyncIterator[Any]):
+    """Items that a query thread makes. The snapshot keeps a retired instance from being deleted."""
+
+    def __init__(self, server: Server, opened: OpenDatabase, snapshot: DocumentSnapshot, items: Iterator[Any]) -> None:
+        self._threads = server.query_threads
+        self._job = Job(opened.database.id)
+        self._snapshot = snapshot
+        self._items = items
+
+    async def __anext__(self) -> Any:
+        item = await self._threads.run(lambda: next(self._items, None), self._job)
+        if item is None:
+            self._snapshot.close()
+            raise StopAsyncIteration
+        return item
+
+    async def aclose(self) -> None:
+        self._snapshot.close()

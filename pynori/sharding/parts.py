@@ -1,0 +1,142 @@
+"""Splits a batch into one part for each shard, joins the parts' results, and describes a part for another node."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import (
+    Batch,
+    CommandResult,
+    command_buckets,
+    export_commands,
+    import_commands,
+    key_of,
+    select_commands,
+)
+
+from pynori import limits
+from pynori.cluster.model.sharding import BUCKET_COUNT, Shard, ShardMap
+from pynori.documents import attachments
+from pynori.documents.contents import Content
+from pynori.documents.kinds import Kind
+from pynori.documents.series import commands as series_commands
+from pynori.errors import with_our_errors
+from pynori.runtime.system.rand import Rand
+
+LOCAL, ANY_SHARD, ALL_SHARDS = -1, -2, -3  # what `command_buckets` gives in the place of a bucket
+# Up to so many new documents without an id join the other documents of their batch, which may save the two phases.
+# More of them go to a random shard, or a bulk insert would put all of its documents into one.
+JOINING_IDS_MAX: Final = 64
+_EXTEND: Final = 9  # the kind of an exported command that changes an extension
+_ORDER_SIZE: Final = 2  # the bytes before the payload in the body of such a command
+
+
+class Part(msgspec.Struct, array_like=True, frozen=True):
+    """The commands of a batch for one shard. PROTOCOL.md has their form."""
+
+    commands: list[Any]
+    grows: bool  # it is refused while the disk is full
+
+    @classmethod
+    @with_our_errors
+    def of(cls, batch: Batch, positions: list[int]) -> Part:
+        selected = select_commands(batch, positions)
+        return cls(export_commands(selected), selected.grows)
+
+    @classmethod
+    def of_documents(cls, batch: Batch) -> Part:
+        """Return the commands of a batch without those that stay on their instance, such as positions and receipts."""
+        return cls.of(batch, [position for position, bucket in enumerate(command_buckets(batch)) if bucket != LOCAL])
+
+    @with_our_errors
+    def batch(self, may_be_refused: bool = True) -> Batch:
+        """Return a new batch of these commands. Unless `may_be_refused`, a size limit or a full disk lets it pass."""
+        return import_commands(self.commands, self.grows and may_be_refused)
+
+    @property
+    def is_large(self) -> bool:
+        """Whether work on its commands belongs in a thread."""
+        return len(self.commands) > limits.GIL_STEP_ITEMS or self.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX
+
+    @property
+    def size_bytes(self) -> int:
+        """The size of its commands' bodies."""
+        return sum(len(command[-1]) for command in self.commands)
+
+    def contents(self) -> list[Content]:
+        """Return the contents of attachments that have to be stored before the commands run."""
+        contents = map(attachments.stored_content, self._payloads(Kind.ATTACHMENT))
+        return [content for content in contents if content is not None]
+
+    def source_keys(self) -> list[bytes]:
+        """Return the keys of the documents from which the commands copy attachments or time series."""
+        ids = [id for payload in self._payloads(Kind.ATTACHMENT) for id in attachments.source_ids(payload)]
+        ids += [id for payload in self._payloads(Kind.SERIES) for id in series_commands.source_ids(payload)]
+        return [key_of(id) for id in ids]
+
+    def _payloads(self, kind: Kind) -> Iterator[bytes]:
+        return (
+            command[-1][_ORDER_SIZE:] for command in self.commands if command[0] == _EXTEND and command[-1][0] == kind
+        )
+
+
+class Split:
+    """The positions of a batch's commands: those that this instance executes, and those of each other shard."""
+
+    __slots__ = ("count", "foreign", "has_own_documents", "own")
+
+    def __init__(self, batch: Batch, shard_map: ShardMap, own_group_id: str, rand: Rand) -> None:
+        """Raises ShardUnavailable if a lost shard is needed."""
+        buckets = command_buckets(batch)
+        self.count = len(buckets)
+        self.own: list[int] = []
+        self.has_own_documents = False
+        self.foreign: dict[int, tuple[Shard, list[int]]] = {}  # by the number of the shard
+        new_ids_bucket = _bucket_for_new_ids(buckets, rand) if ANY_SHARD in buckets else 0
+        for position, bucket in enumerate(buckets):
+            if bucket == LOCAL:
+                self.own.append(position)
+            elif bucket == ALL_SHARDS:
+                for shard in shard_map.all_shards():
+                    self._add(shard, position, own_group_id)
+            else:
+                self._add(shard_map.owner(new_ids_bucket if bucket == ANY_SHARD else bucket), position, own_group_id)
+
+    def _add(self, shard: Shard, position: int, own_group_id: str) -> None:
+        if shard.group_id == own_group_id:
+            self.own.append(position)
+            self.has_own_documents = True
+        else:
+            self.foreign.setdefault(shard.number, (shard, []))[1].append(position)
+
+    def joined(self, own: Sequence[CommandResult], foreign: Mapping[int, Sequence[bytes]]) -> list[CommandResult]:
+        """Return the results in the order of the batch. `foreign` has the records of each shard's results."""
+        results: dict[int, CommandResult] = dict(zip(self.own, own, strict=False))
+        for number, records in foreign.items():
+            for position, record in zip(self.foreign[number][1], records, strict=True):
+                # Only a deletion by prefix has several results. It has deleted something if any shard has.
+                if position not in results or not results[position].deleted:
+                    results[position] = CommandResult(record)
+        return [results[position] for position in range(self.count)]
+
+
+def has_many_new_ids(batch: Batch) -> bool:
+    return len(batch) > JOINING_IDS_MAX and command_buckets(batch).count(ANY_SHARD) > JOINING_IDS_MAX
+
+
+def _bucket_for_new_ids(buckets: list[int], rand: Rand) -> int:
+    joined = next((bucket for bucket in buckets if bucket >= 0), None)
+    if joined is None or buckets.count(ANY_SHARD) > JOINING_IDS_MAX:
+        return random_bucket(rand)
+    return joined
+
+
+def random_bucket(rand: Rand) -> int:
+    return int.from_bytes(rand.random_bytes(4), "little") % BUCKET_COUNT
+
+
+def records_of(results: Sequence[CommandResult]) -> list[bytes]:
+    """Return results as they go to another node."""
+    return [result.record_bytes for result in results]

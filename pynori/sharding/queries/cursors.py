@@ -1,0 +1,157 @@
+"""Reads the parts of a query from the shards, and merges their matches by their sort keys.
+
+Memory holds one batch of keys and one of outcomes for each shard, however many matches there are.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from bisect import bisect_left, bisect_right
+from collections import Counter, deque
+from collections.abc import Sequence
+from itertools import islice, repeat
+from typing import Any, Final
+
+import msgspec
+
+from pynori.cluster.model.sharding import Shard
+from pynori.errors import ShardUnavailable, Unavailable
+from pynori.queries.results.execution import ROW_ERRORS
+from pynori.queries.sharding.part import Batch, Members, Opening, Outcome
+from pynori.runtime.net.calls import Items, Streamed, close_items
+from pynori.sharding.shards import Instance, Shards, together
+
+OPEN_CALL: Final = "query"
+READ_CALL: Final = "query read"
+MEMBERS_CALL: Final = "query members"
+
+
+class Cursor:
+    """The part of a query on one shard. It stays with the instance that has opened it, also after a resharding."""
+
+    opening: Opening
+    _instance: Instance
+
+    def __init__(self, shards: Shards, shard: Shard) -> None:
+        self.keys: list[bytes] = []  # of the matches that have not been merged
+        self.has_more = False
+        self.outcomes: deque[Outcome] = deque()  # from `position` on
+        self.position = 0  # of the first match that the page has not passed
+        self.shown: list[tuple[int, int]] = []  # as `Shown`, since the last call
+        self.failure: Exception | None = None  # of the match after the outcomes
+        self._shards = shards
+        self.shard = shard
+        self._part_id = 0
+        self._lease: Items | None = None  # the shard keeps its part until this stream is closed
+
+    async def open(self, arguments: Sequence[Any]) -> None:
+        send = self._shards.network.send
+        self._instance, result = await self._shards.reach(
+            self.shard, lambda instance: send(instance, OPEN_CALL, arguments), writes=False
+        )
+        if type(result) is Streamed:
+            self._lease = result.items
+            self._part_id, result = result.value
+        self.begin(Opening(*result))
+
+    def begin(self, opening: Opening) -> None:
+        self.opening = opening
+        self._take(Batch(*opening.batch))
+
+    async def read(self, count: int) -> None:
+        """Get up to `count` outcomes, or for 0 the next keys. A match that fails does so only when it is reached."""
+        try:
+            self._take(Batch(*await self._call(READ_CALL, count)))
+        except ROW_ERRORS as error:
+            if not count:
+                raise
+            self.failure = error
+
+    async def members(self) -> Members:
+        return msgspec.convert(await self._call(MEMBERS_CALL), Members)
+
+    async def close(self) -> None:
+        lease, self._lease = self._lease, None
+        if lease is not None:
+            await close_items(lease)
+
+    def _take(self, batch: Batch) -> None:
+        self.keys += batch.keys
+        self.has_more = batch.has_more
+        self.outcomes += batch.outcomes
+
+    async def _call(self, name: str, *arguments: Any) -> Any:
+        assert self._lease is not None, "a part that has ended has sent all that the page can need"
+        shown, self.shown = self.shown, []
+        try:
+            return await self._shards.network.send(
+                self._instance, name, (self._part_id, self.position, shown, *arguments)
+            )
+        except Unavailable as error:
+            raise ShardUnavailable(
+                f"{self.shard.title} has become unavailable during the query "
+                f"(node {self._instance.node}: {error.message})"
+            ) from error
+
+
+Match = tuple[Cursor, int, Outcome]  # with its position in the cursor
+
+
+class Merge:
+    """The matches of some cursors in one order. Of equal keys, that of the earlier cursor comes first."""
+
+    def __init__(self, cursors: Sequence[Cursor]) -> None:
+        self._cursors = cursors
+        self._turns: deque[Cursor] = deque()  # for each merged match, the cursor that has it
+
+    async def skip(self, count: int) -> None:
+        while count and await self._has_turns():
+            for _ in range(min(count, len(self._turns))):
+                cursor = self._turns.popleft()
+                cursor.position += 1
+                count -= 1
+                if cursor.outcomes:
+                    cursor.outcomes.popleft()
+
+    async def read(self, count: int) -> list[Match]:
+        """Return up to `count` matches, and none only at the end. Raises the error of the first one."""
+        if not await self._has_turns():
+            return []
+        turns = self._turns
+        if not turns[0].outcomes:
+            needed = Counter(islice(turns, count))
+            lacking = [cursor for cursor in needed if not cursor.outcomes and cursor.failure is None]
+            await together(cursor.read(needed[cursor]) for cursor in lacking)
+        if not turns[0].outcomes and turns[0].failure is not None:
+            raise turns[0].failure
+        matches: list[Match] = []
+        for _ in range(min(count, len(turns))):
+            if not turns[0].outcomes:
+                break
+            cursor = turns.popleft()
+            matches.append((cursor, cursor.position, cursor.outcomes.popleft()))
+            cursor.position += 1
+        return matches
+
+    async def _has_turns(self) -> bool:
+        if not self._turns:
+            if exhausted := [cursor for cursor in self._cursors if cursor.has_more and not cursor.keys]:
+                await together(cursor.read(0) for cursor in exhausted)
+                await asyncio.sleep(0)
+            self._merge_keys()
+        return bool(self._turns)
+
+    def _merge_keys(self) -> None:
+        """Merge the keys that come before all keys that the shards have yet to send."""
+        cursors = self._cursors
+        last_keys = [(cursor.keys[-1], number) for number, cursor in enumerate(cursors) if cursor.has_more]
+        bound = min(last_keys, default=None)
+        merged: list[tuple[bytes, int]] = []
+        for number, cursor in enumerate(cursors):
+            count = len(cursor.keys)
+            if bound is not None:
+                count = (bisect_right if number <= bound[1] else bisect_left)(cursor.keys, bound[0])
+            merged += zip(cursor.keys[:count], repeat(number))
+            del cursor.keys[:count]
+        merged.sort()
+        self._turns += [cursors[number] for _, number in merged]

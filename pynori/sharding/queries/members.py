@@ -1,0 +1,142 @@
+"""What the results on the page of a sharded query add to its response: includes, highlights, explanations, timings.
+
+Each shard says what its results name. The documents and extensions are then read from the shards that hold them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Sequence
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from pynori.cluster.model.sharding import ShardMap
+from pynori.documents.counters import check_included
+from pynori.documents.neighbours import Fetched, ForeignDocument, as_read
+from pynori.queries.request import QueryRequest
+from pynori.queries.results.extensions import WantedExtensions, WantedRevisions, join_names
+from pynori.queries.results.includes import check_included_count, included_member
+from pynori.queries.sharding.part import Members
+from pynori.sharding.instance import fetched_in_order
+from pynori.sharding.queries.page import encode_request
+from pynori.sharding.shards import Shards, together
+from pynori.text.filters import lower
+
+if TYPE_CHECKING:
+    from pynori.queries.results.series_query import SeriesResult
+
+EXTENSIONS_CALL: Final = "query extensions"
+SERIES_CALL: Final = "query series"
+
+_decode_extensions = msgspec.json.Decoder(dict[str, dict[str, msgspec.Raw] | list[msgspec.Raw]]).decode
+
+
+async def included_documents(shards: Shards, parts: Sequence[Members]) -> AsyncIterator[bytes]:
+    """Yield the properties of `Includes`, without its braces."""
+    ids = {lower(id): id for part in parts for id in part.included_ids}
+    check_included_count(len(ids))
+    for part in parts:
+        for result_id in part.result_ids:
+            ids.pop(result_id, None)
+    separator = b""
+    waiting_ids = iter(ids.values())
+    async for fetched in fetched_in_order(shards, list(ids.values())):
+        if member := included_member(next(waiting_ids), partial(_read, fetched)):
+            yield separator + member
+            separator = b","
+
+
+def _read(fetched: Fetched, id: str) -> ForeignDocument | None:
+    return as_read(fetched, conflict_raises=True)
+
+
+async def further_members(shards: Shards, parts: Sequence[Members]) -> dict[str, Any]:
+    """Return the members of the response other than `Includes`."""
+    members: dict[str, Any] = {}
+    for part in parts:
+        _add_annotations(members, msgspec.json.decode(part.annotations))
+    return members | await included_extensions(shards, [part.extensions for part in parts])
+
+
+async def included_extensions(shards: Shards, parts: Sequence[WantedExtensions]) -> dict[str, Any]:
+    """Return the members of the response that have counters, time series and revisions."""
+    wanted = [part for part in parts if part != WantedExtensions()]
+    return await shards.retrying(partial(_read_extensions, shards, wanted)) if wanted else {}
+
+
+async def call_for_series(
+    shards: Shards, request: QueryRequest, owner_id: str, key: str | int, id: str, bound_json: bytes
+) -> SeriesResult:
+    """Run a time-series query in the shard that has the series."""
+    from pynori.queries.results.series_query import SeriesResult  # slow to import
+
+    arguments = (encode_request(request), key, id, bound_json)
+    result = await shards.retrying(lambda: shards.call(shards.map.shard_of(owner_id), SERIES_CALL, *arguments))
+    return msgspec.convert(result, SeriesResult)
+
+
+def _add_annotations(members: dict[str, Any], annotations: dict[str, Any]) -> None:
+    if (values := annotations.get("CompareExchangeValueIncludes")) is not None:
+        members.setdefault("CompareExchangeValueIncludes", {}).update(values)
+    if (highlights := annotations.get("Highlightings")) is not None:
+        for field, fragments in highlights.items():
+            _extend_lists(members.setdefault("Highlightings", {}).setdefault(field, {}), fragments)
+    if (explanations := annotations.get("Explanations")) is not None:
+        _extend_lists(members.setdefault("Explanations", {}), explanations)
+    if (timings := annotations.get("Timings")) is not None:
+        members["Timings"] = _longer_spans(members.get("Timings", timings), timings)
+
+
+def _longer_spans(left: dict[str, Any], right: dict[str, Any]) -> dict[str, Any]:
+    """Return timings that have for each span the longer of its two durations."""
+    spans = dict(left["Timings"] or {})
+    for name, span in (right["Timings"] or {}).items():
+        spans[name] = _longer_spans(spans.get(name, span), span)
+    return {"DurationInMs": max(left["DurationInMs"], right["DurationInMs"]), "Timings": spans or None}
+
+
+def _extend_lists(lists: dict[str, list[str]], further: dict[str, list[str]]) -> None:
+    for key, items in further.items():
+        lists.setdefault(key, []).extend(items)
+
+
+async def _read_extensions(shards: Shards, wanted: Sequence[WantedExtensions]) -> dict[str, Any]:
+    shard_map = shards.map
+    by_number = _by_holder(shard_map, wanted)
+    calls = (shards.call(shard, EXTENSIONS_CALL, by_number[shard.number]) for shard in shard_map.all_shards())
+    members: dict[str, Any] = {}
+    for json in await together(calls):
+        for name, value in _decode_extensions(json).items():
+            if isinstance(value, dict):
+                members.setdefault(name, {}).update(value)
+            else:
+                members.setdefault(name, []).extend(value)
+    return members
+
+
+def _by_holder(shard_map: ShardMap, parts: Sequence[WantedExtensions]) -> dict[int, WantedExtensions]:
+    """Return what to ask of each shard, by its number. Any shard may have the revision of a change vector."""
+    counters: dict[int, dict[str, tuple[str, ...]]] = {shard.number: {} for shard in shard_map.shards}
+    series: dict[int, dict[Any, None]] = {number: {} for number in counters}
+    revision_ids: dict[int, dict[str, None]] = {number: {} for number in counters}
+    revisions = [part.revisions for part in parts if part.revisions is not None]
+    for part in parts:
+        for id, names in (part.counters or {}).items():
+            known = counters[shard_map.shard_of(id).number]
+            known[id] = join_names(known.get(id, names), names)
+        for wanted in part.series or ():
+            series[shard_map.shard_of(wanted.id).number][wanted] = None
+    check_included(sum(map(len, counters.values())))
+    for id in (id for part in revisions for id in part.ids):
+        revision_ids[shard_map.shard_of(id).number][id] = None
+    vectors = list(dict.fromkeys(vector for part in revisions for vector in part.change_vectors))
+    before = next((part.before for part in revisions if part.before is not None), None)
+    return {
+        number: WantedExtensions(
+            None if parts[0].counters is None else counters[number],
+            None if parts[0].series is None else list(series[number]),
+            WantedRevisions(vectors, list(revision_ids[number]), before) if revisions else None,
+        )
+        for number in counters
+    }

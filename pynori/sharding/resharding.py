@@ -1,0 +1,332 @@
+"""Drives a resharding from its copy to its switch. The cluster's leader does this, and any later leader takes over.
+
+The instances do the copying by themselves, as their records say (`server/parts/sharding/feeds.py`). This watches them,
+and fences the sources when the targets are nearly current. If the targets then catch up in time, it switches the map.
+Otherwise it lifts the fence, and tries again later.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+import msgspec
+
+from pynori.cluster.model import database_topology
+from pynori.cluster.model.lineage import common_vector, entries_of
+from pynori.cluster.model.sharding import ORIGINAL, Shard, ShardMap, State
+from pynori.errors import PynoriError, WrongShard
+from pynori.runtime.reporting import log
+from pynori.sharding.shards import Instance, Shards, together
+
+FENCE_S: Final = 2.0  # for which requests may be held back
+LOOK_S: Final = 0.2  # between two looks at the copy
+FENCE_LOOK_S: Final = 0.005
+MEMBERS_WAIT_S: Final = 0.5  # by which the members of a target may lag before a fence
+INDEX_WAIT_S: Final = 1.0  # within which the targets' indexes must catch up, before a fence is tried
+PAUSE_RESPONSE_S_MAX: Final = 2.0  # for which an instance is asked whether its copy is paused
+RETRY_S_MAX: Final = 60.0  # between two fences
+NEARLY_CURRENT_ETAGS: Final = 2_000  # that a link may be behind when the fence begins
+VECTOR_ENTRIES_MAX: Final = 200  # that a target inherits; the rest of the engine's 255 are for its own instances
+
+# Proposes a command of `cluster/commands/sharding.py` with its fields, and returns its raft index and result.
+Propose = Callable[..., Awaitable[tuple[int, Any]]]
+
+
+class Report(msgspec.Struct, frozen=True):
+    """What an instance of a group says about itself."""
+
+    instance_id: str
+    fence: int | None  # the raft index of the fence behind which its documents have stopped changing
+    has_left: bool  # it is being removed from its group, and its documents have stopped changing
+    has_copies_in_doubt: bool  # as a standby, it may lack a part of a batch
+    has_blocked_copies: bool  # it cannot write such a part while the resharding goes on
+    vector: str
+    last_etag: int
+    fed: dict[str, int]  # by the name of each feed, the etag up to which its receiver has everything
+    is_throttled: bool  # a feed is held back by its rate limit, so even a few etags may take long
+    feed_failures: dict[str, str]
+    index_failures: dict[str, str]  # by the name of each index that cannot answer queries, the reason
+    document_count: int
+    size_bytes: int  # of its files
+    used_bytes: int  # of the pages that hold its documents and their extensions
+    free_bytes: int | None  # on its disk
+
+
+class NotReady(Exception):
+    """The targets cannot take over yet. The message says what they wait for."""
+
+
+class CannotFinish(Exception):
+    """The resharding has to be cancelled. The message says why."""
+
+
+def feed_name(shard: Shard, node: str) -> str:
+    """Return the name of the link that feeds the instance of a group on a node."""
+    return f"{shard.name} on {node}"
+
+
+def targets_of(shard_map: ShardMap, source: Shard) -> list[Shard]:
+    """Return the hidden groups that get some of a source's buckets."""
+    return shard_map.targets_with(source.buckets)
+
+
+async def report_of(shards: Shards, group: Shard, node: str) -> Report:
+    """Ask an instance for its report. Raises NotReady."""
+    try:
+        return msgspec.convert(await shards.network.send(Instance.of(group, node), "report", ()), Report)
+    except PynoriError as error:
+        raise NotReady(f"{group.title} on node {node} is unavailable: {error.message}") from error
+
+
+async def copy_pause(shards: Shards, group: Shard, nodes: Sequence[str]) -> str | None:
+    """Return why the copy of a group to one of some nodes is paused, or None."""
+    for node in filter(shards.network.is_reachable, nodes):
+        with suppress(TimeoutError, PynoriError):
+            async with asyncio.timeout(PAUSE_RESPONSE_S_MAX):
+                if pause := await shards.network.send(Instance.of(group, node), "copy pause", ()):
+                    return str(pause)
+    return None
+
+
+async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
+    """Raise NotReady unless a fence would probably be short, and the targets have the indexes that work now."""
+    await _check_copies(shards, shard_map)
+    pauses = (copy_pause(shards, target, database_topology.instances(target.topology)) for target in shard_map.targets)
+    if pause := next(filter(None, await together(pauses)), None):
+        raise NotReady(pause)
+    failed_indexes: set[str] = set()
+    for source in shard_map.sources:
+        if silent := [node for node in source.members if not shards.network.is_reachable(node)]:
+            raise NotReady(f"node {', '.join(silent)} is a member of {source.title}, and does not respond")
+        report = await report_of(shards, source, source.members[0])
+        _check_fed(shard_map, source, report, NEARLY_CURRENT_ETAGS)
+        if report.is_throttled:
+            raise NotReady("documents are being copied at the rate limit")
+        failed_indexes.update(report.index_failures)
+    for target in shard_map.targets:
+        if behind := [*target.topology["Promotables"], *target.topology["Rehabs"]]:
+            raise NotReady(f"{target.title} is being copied to node {', '.join(behind)}")
+    await together(_wait_for_members(shards, target, MEMBERS_WAIT_S) for target in shard_map.targets)
+    await together(_catch_up(shards, target, "", INDEX_WAIT_S) for target in shard_map.targets)
+    await together(_check_indexes(shards, target, failed_indexes) for target in shard_map.targets)
+
+
+async def _check_indexes(shards: Shards, target: Shard, failed_before: Collection[str]) -> None:
+    """Raise NotReady if an index has failed in a target, and not in the sources."""
+    report = await report_of(shards, target, target.members[0])
+    for name, why in report.index_failures.items():
+        if name not in failed_before:
+            raise NotReady(
+                f"{target.title} cannot build the index '{name}': {why}. Change or delete the index, or cancel."
+            )
+
+
+async def _check_copies(shards: Shards, shard_map: ShardMap) -> None:
+    """Raise CannotFinish if a standby in any source has to write a part, and NotReady if one may have to."""
+
+    async def ask(source: Shard, node: str) -> tuple[Shard, Report] | NotReady:
+        try:
+            return source, await report_of(shards, source, node)
+        except NotReady as failure:
+            return failure
+
+    members = [(source, node) for source in shard_map.sources for node in source.members]
+    results = await together(ask(source, node) for source, node in members if shards.network.is_reachable(node))
+    reports = [result for result in results if not isinstance(result, NotReady)]
+    for source, report in reports:
+        if report.has_blocked_copies:
+            raise CannotFinish(f"{source.title} has lost a node during a batch, of which a new shard may have a part")
+    for source, report in reports:
+        if report.has_copies_in_doubt:
+            raise NotReady(f"a batch in {source.title} waits for a node that does not respond")
+    for result in results:
+        if isinstance(result, NotReady):
+            raise result
+
+
+async def _pass_departures(shards: Shards, shard_map: ShardMap, target: Shard) -> None:
+    """Have the instances of a target adopt the departures of its sources, for the documents that they have."""
+    sources = [Instance.of(source, source.members[0]) for source in shard_map.shards_with(target.buckets)]
+    instances = (Instance.of(target, node) for node in target.members)
+    await together(shards.network.send(instance, "adopt departures", (sources,)) for instance in instances)
+
+
+async def _wait_for_members(shards: Shards, target: Shard, wait_s: float) -> None:
+    """Return when the other members of a target have all that the first one has now. Raises NotReady."""
+    if len(target.members) == 1:
+        return
+    first = await report_of(shards, target, target.members[0])
+    deadline = asyncio.get_running_loop().time() + wait_s
+    for node in target.members[1:]:
+        while not _has_writes_of(await report_of(shards, target, node), first):
+            if asyncio.get_running_loop().time() > deadline:
+                raise NotReady(f"{target.title} is behind on node {node}")
+            await asyncio.sleep(FENCE_LOOK_S)
+
+
+def _has_writes_of(receiver: Report, sender: Report) -> bool:
+    _, received = entries_of(receiver.vector).get(sender.instance_id, ("", 0))
+    return received >= sender.last_etag
+
+
+def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
+    for target in targets_of(shard_map, source):
+        name = feed_name(target, target.members[0])
+        failure = report.feed_failures.get(name)
+        if report.fed.get(name, -1) < max(0, report.last_etag - (0 if failure else slack_etags)):
+            if failure:
+                raise NotReady(f"{target.title} gets no documents yet: {failure.removesuffix(' Try again.')}")
+            raise NotReady("documents are being copied")
+
+
+async def _catch_up(shards: Shards, target: Shard, vector: str, wait_s: float) -> None:
+    """Have a target count a change vector as received, and wait for its indexes."""
+    try:
+        await shards.network.send(Instance.of(target, target.members[0]), "take over", (vector, wait_s))
+    except WrongShard as error:
+        raise CannotFinish(error.message) from error
+    except PynoriError as error:
+        raise NotReady(f"{target.title} is not ready: {error.message}") from error
+
+
+async def _pass_vector(shards: Shards, target: Shard, vector: str) -> None:
+    """Have all instances of a target count a vector. A task that starts on one that lacks it would repeat its work."""
+    others = (Instance.of(target, node) for node in target.members[1:])
+    adoptions = (shards.network.send(instance, "adopt vector", (vector,)) for instance in others)
+    await together([_catch_up(shards, target, vector, FENCE_S), *adoptions])
+
+
+class Resharding:
+    """One resharding of one database, as the leader drives it."""
+
+    def __init__(self, shards: Shards, id: int, propose: Propose, now: Callable[[], str]) -> None:
+        self._shards = shards
+        self._id = id
+        self._propose = propose
+        self._now = now
+        self._checked_nodes: set[str] = set()  # whose unsharded instance has no documents that an index wrote
+        self._last_failure = ""
+
+    def _map(self) -> ShardMap | None:
+        """Return the present map, or None if this resharding has ended."""
+        with suppress(PynoriError):
+            shard_map = self._shards.map
+            return shard_map if shard_map.resharding_id == self._id else None
+        return None
+
+    async def _command(self, name: str, **fields: Any) -> int:
+        index, _ = await self._propose(name, database=self._shards.database, id=self._id, **fields)
+        return index
+
+    async def run(self) -> None:
+        """Return when the resharding has ended."""
+        retry_s = FENCE_S
+        while (shard_map := self._map()) is not None:
+            pause_s = LOOK_S
+            try:
+                if await self._step(shard_map):
+                    pause_s, retry_s = retry_s, min(2 * retry_s, RETRY_S_MAX)
+            except NotReady:
+                pass  # the status shows what it waits for
+            except PynoriError as error:
+                self._log_failure(error.message)
+            if self._map() is not None:
+                await asyncio.sleep(pause_s)
+
+    def _log_failure(self, reason: str) -> None:
+        if reason != self._last_failure:
+            log.warn("sharding", f"the switch to the new shards is put off: {reason}", db=self._shards.database)
+        self._last_failure = reason
+
+    async def _step(self, shard_map: ShardMap) -> bool:
+        """Take the next step. Return whether that was a fence."""
+        try:
+            _check_whole(shard_map)
+            if any(source.state is State.FENCED for source in shard_map.sources):  # by an attempt that was cut short
+                await self._command("fence", is_fenced=False)
+                return False
+            await self._check_original(shard_map)
+            await check_nearly_current(self._shards, shard_map)
+            # Behind the fence, few departures are then left.
+            await together(_pass_departures(self._shards, shard_map, target) for target in shard_map.targets)
+            await self._fence_and_switch()
+        except CannotFinish as error:
+            log.error("sharding", f"the resharding is cancelled: {error}", db=self._shards.database)
+            await self._command("cancel", at=self._now(), why=f"Failed: {error}")
+        return True
+
+    async def _check_original(self, shard_map: ShardMap) -> None:
+        """Raise CannotFinish if a database that is being converted has documents that no link carries."""
+        for source in shard_map.sources:
+            if source.number != ORIGINAL:
+                continue
+            for node in [node for node in source.members if node not in self._checked_nodes]:
+                if collections := await self._shards.network.send(Instance.of(source, node), "index output", ()):
+                    raise CannotFinish(
+                        f"an index has written documents to {', '.join(collections)} on node {node}, and they cannot "
+                        "be copied. Delete them, or save them again to make them ordinary documents."
+                    )
+                self._checked_nodes.add(node)
+
+    async def _fence_and_switch(self) -> None:
+        fence = await self._command("fence", is_fenced=True)
+        try:
+            async with asyncio.timeout(FENCE_S):
+                groups = await self._hand_over(fence)
+            await self._command("switch", fence=fence, at=self._now(), **groups)
+        except (TimeoutError, NotReady, PynoriError) as error:
+            self._log_failure(str(error) or f"they did not get the last writes within {FENCE_S:g} seconds")
+            await self._command("fence", is_fenced=False)
+
+    async def _hand_over(self, fence: int) -> dict[str, Any]:
+        """Wait until the targets have everything. Return the fields `members` and `instance_ids` of the switch."""
+        while (shard_map := self._map()) is not None:
+            try:
+                reports = await together(self._final_reports(shard_map, source, fence) for source in shard_map.sources)
+                await together(_wait_for_members(self._shards, target, FENCE_S) for target in shard_map.targets)
+            except NotReady:
+                await asyncio.sleep(FENCE_LOOK_S)
+                continue
+            await together(_pass_departures(self._shards, shard_map, target) for target in shard_map.targets)
+            by_source = {source.number: own for source, own in zip(shard_map.sources, reports, strict=True)}
+            vectors = [inherited_vector(shard_map, target, by_source) for target in shard_map.targets]
+            pairs = zip(shard_map.targets, vectors, strict=True)
+            await together(_pass_vector(self._shards, target, vector) for target, vector in pairs)
+            members = {group.name: list(group.members) for group in (*shard_map.sources, *shard_map.targets)}
+            ids = {source.name: [own.instance_id for own in by_source[source.number]] for source in shard_map.sources}
+            return {"members": members, "instance_ids": ids}
+        raise NotReady("the resharding has ended")
+
+    async def _final_reports(self, shard_map: ShardMap, source: Shard, fence: int) -> list[Report]:
+        """Return the reports of a source's Members, once all of their writes have reached the targets."""
+        others = await together(report_of(self._shards, source, node) for node in source.members[1:])
+        feeder = await report_of(self._shards, source, source.members[0])
+        if any(report.fence != fence for report in (feeder, *others)):
+            raise NotReady(f"{source.title} is finishing its writes")
+        if not all(_has_writes_of(feeder, report) for report in others):
+            raise NotReady(f"the members of {source.title} are exchanging their last writes")
+        _check_fed(shard_map, source, feeder, 0)
+        return [feeder, *others]
+
+
+def _check_whole(shard_map: ShardMap) -> None:
+    resharding = shard_map.resharding or {}
+    if (len(shard_map.sources), len(shard_map.targets)) != (len(resharding["Sources"]), len(resharding["Targets"])):
+        raise CannotFinish("one of its shards was lost with its last node")
+
+
+def inherited_vector(shard_map: ShardMap, target: Shard, reports: Mapping[int, Sequence[Report]]) -> str:
+    """Return a change vector that counts only versions that a target has, as far as they are in its buckets.
+
+    `reports` has those of each source's instances, the feeder's first.
+    """
+    sources = shard_map.shards_with(target.buckets)
+    vectors = [reports[source.number][0].vector for source in sources]
+    lineages = [{*source.lineage, *(report.instance_id for report in reports[source.number])} for source in sources]
+    inherited = common_vector(vectors, lineages)
+    if len(entries_of(inherited)) > VECTOR_ENTRIES_MAX:
+        raise CannotFinish(f"the change vectors of {target.title} would have more than {VECTOR_ENTRIES_MAX} entries")
+    return inherited

@@ -1,0 +1,102 @@
+"""Hands a shard's requests from one instance to the next without a moment in which both take writes.
+
+When the first Member of a shard moves away, nodes learn of that at different times, and its last writes may still be on
+their way. So the other instances hold requests back until they have those. If it does not respond, they serve at once,
+as after any failure. Only a shard with one copy goes on waiting, because it must never have conflicts.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from typing import Final
+
+from pynori.cluster.model import database_topology
+from pynori.cluster.model.lineage import entries_of
+from pynori.cluster.model.sharding import Shard
+from pynori.documents.database import Database
+from pynori.errors import PynoriError, Unavailable
+from pynori.runtime.reporting import log
+from pynori.sharding.departures import Departures
+from pynori.sharding.resharding import NotReady, report_of
+from pynori.sharding.shards import Instance, Shards
+
+WAIT_S_MAX: Final = 5.0
+LOOK_S: Final = 0.005
+LOOK_S_MAX: Final = 0.25  # between two looks at a node that has not responded for long
+
+
+class Succession:
+    """Whether one instance has to leave requests to another. Belongs to its event loop."""
+
+    def __init__(self, database: Database, shards: Shards, departures: Departures) -> None:
+        self.awaited = ""  # the node that has moved away, until its last writes are here
+        self._database = database
+        self._shards = shards
+        self._departures = departures
+        self._moving = ""  # the node of the first Member, while that is about to move away
+        self._moved = ""  # the node that was last waited for, while it is still in the group
+        self._has_one_copy = False
+        self._waiting: asyncio.Task[None] | None = None
+
+    @property
+    def is_due(self) -> bool:
+        """Whether this instance may serve."""
+        return not self.awaited and not (self._moving and self._is_waited_for(self._moving))
+
+    def _is_waited_for(self, node: str) -> bool:
+        return self._has_one_copy or self._shards.network.is_reachable(node)
+
+    def follow(self, shard: Shard) -> None:
+        previous, first = self._moving, shard.members[0]
+        own_tag = self._shards.network.node_tag
+        self._has_one_copy = shard.has_one_copy
+        self._moving = first if first in database_topology.moves(shard.topology) and first != own_tag else ""
+        retired = [tag for tag in shard.topology["Rehabs"] if database_topology.is_retired(shard.topology, tag)]
+        if self._moved not in retired:
+            self._moved = ""
+        if shard.has_one_copy and not self._moved:  # this instance may have been opened after the move
+            ignored = {own_tag, *database_topology.leaving(shard.topology)}
+            previous = next((tag for tag in retired if tag not in ignored), "")
+        if previous in retired and not self.awaited:
+            self.awaited = self._moved = previous
+            self._waiting = asyncio.create_task(self._wait_for(shard, previous))
+
+    async def _wait_for(self, shard: Shard, node: str) -> None:
+        pause_s = LOOK_S
+        try:
+            with suppress(TimeoutError, Unavailable):
+                async with asyncio.timeout(None if shard.has_one_copy else WAIT_S_MAX):
+                    while not await self._has_last_writes(shard, node):
+                        await asyncio.sleep(pause_s)
+                        pause_s = min(1.2 * pause_s, LOOK_S_MAX)
+            if self._shards.network.is_reachable(node):
+                await self._adopt_departures(shard, node)
+        finally:
+            self.awaited = ""
+
+    async def _adopt_departures(self, shard: Shard, node: str) -> None:
+        try:
+            async with asyncio.timeout(WAIT_S_MAX):
+                await self._departures.adopt(Instance.of(shard, node), shard.buckets)
+        except (TimeoutError, PynoriError) as error:
+            text = (
+                f"node {node} has not said which ids were used again in other collections ({str(error) or 'timeout'})"
+            )
+            log.warn("sharding", f"{text}. A task that is behind may miss their deletions.", db=shard.name)
+
+    async def _has_last_writes(self, shard: Shard, node: str) -> bool:
+        present = self._shards.map.group(shard.name)
+        if present is None or not database_topology.is_retired(present.topology, node):
+            return True  # it was deleted, or called back
+        try:
+            report = await report_of(self._shards, shard, node)
+        except NotReady:  # it opens its files again when it is retired
+            return not self._is_waited_for(node)
+        _, received = entries_of(self._database.change_vector).get(report.instance_id, ("", 0))
+        _, written = entries_of(report.vector).get(report.instance_id, ("", 0))
+        return report.has_left and received >= written
+
+    def close(self) -> None:
+        if self._waiting is not None:
+            self._waiting.cancel()
