@@ -17,13 +17,13 @@ from pynori_core.tools import ETAGS_PER_BITMAP, restore_records, restore_rows, r
 
 from pynori import limits
 from pynori.backup.blocks import NUMBER, Definition, Entries, digest_of, digests_in, read_entries
+from pynori.backup.cancellable_work import Check, go_on
 from pynori.backup.chains import only_one_shard, read_summary
 from pynori.backup.files import FileReader, Piece, Summary, mark_of, unpack
 from pynori.backup.index_images import adopt_images, write_piece
 from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
 from pynori.backup.source import Origin
-from pynori.backup.working import Check, go_on
 from pynori.errors import Corrupt, WrongKey, with_our_errors
 from pynori.security.keys import Key
 

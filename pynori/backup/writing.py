@@ -21,10 +21,10 @@ from pynori_core.tools import backup_rows, backup_standing
 from pynori import limits
 from pynori.backup import names
 from pynori.backup.blocks import blocks_of, digest_of, digests_in
+from pynori.backup.cancellable_work import Check, go_on
 from pynori.backup.files import SHARDED_VERSION, VERSION, FileWriter, Piece, Sample, Summary, mark_of
 from pynori.backup.index_images import image_pieces
 from pynori.backup.source import Moment, Source
-from pynori.backup.working import Check, go_on
 from pynori.errors import with_our_errors
 from pynori.runtime.scheduling import threads
 from pynori.runtime.scheduling.background import background_of

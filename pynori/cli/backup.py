@@ -14,7 +14,7 @@ from pynori.backup.order import BackupOrder
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.backup_tasks import WithSubcommands
 from pynori.cli.keys import key_of, with_keys
-from pynori.cli.place import database_at, ending_on_errors
+from pynori.cli.named_database import database_at, ending_on_errors
 from pynori.cli.server import node_with, server_at, with_tls
 from pynori.cli.terminal import show
 from pynori.client.http import database_path

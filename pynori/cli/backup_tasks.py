@@ -12,8 +12,8 @@ import click
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.caution import DRY_RUN, show_dry_run
+from pynori.cli.named_database import ending_on_errors
 from pynori.cli.nodes import NODE_AS_TAG, name_of
-from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, database_path, with_query

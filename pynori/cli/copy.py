@@ -11,7 +11,7 @@ from pynori.api.options import Options
 from pynori.cli import exit_codes
 from pynori.cli.copy_configuration import copy_configurations, describe_omissions
 from pynori.cli.keys import given_key, key_of, key_option, with_keys
-from pynori.cli.place import database_at, ending_on_errors
+from pynori.cli.named_database import database_at, ending_on_errors
 from pynori.cli.server import tls_keywords, with_tls
 from pynori.cli.terminal import end, say
 from pynori.client.backend import ServerBackend

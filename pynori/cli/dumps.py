@@ -17,7 +17,7 @@ from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, result_of
 from pynori.cli.import_report import shown_progress
 from pynori.cli.keys import given_key, key_of, with_keys
-from pynori.cli.place import ending_on_errors
+from pynori.cli.named_database import ending_on_errors
 from pynori.cli.terminal import say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
 from pynori.dumps.options import DumpOptions, types_of

@@ -10,7 +10,7 @@ import click
 import msgspec
 
 from pynori.cli import exit_codes
-from pynori.cli.place import ending_on_errors
+from pynori.cli.named_database import ending_on_errors
 from pynori.cli.server import URL, node_with, server_at, with_tls
 from pynori.cli.terminal import end, say, show
 from pynori.client.http import database_path, with_query

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from pynori.cli import exit_codes
-from pynori.cli.place import ending_on_errors
+from pynori.cli.named_database import ending_on_errors
 from pynori.cli.server import node_with, server_at
 from pynori.cli.terminal import end
 from pynori.client.http import HttpClient, database_path

@@ -12,8 +12,8 @@ from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of
 from pynori.cli.backup_tasks import duration
 from pynori.cli.caution import DRY_RUN, show_dry_run
+from pynori.cli.named_database import ending_on_errors
 from pynori.cli.nodes import NODE_AS_GIVEN
-from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import with_query

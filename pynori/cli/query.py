@@ -17,7 +17,7 @@ from pynori.cli import exit_codes
 from pynori.cli.explain import parameters_of
 from pynori.cli.files import using, whole_file
 from pynori.cli.keys import with_keys
-from pynori.cli.place import database_at
+from pynori.cli.named_database import database_at
 from pynori.cli.server import URL
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_csv
 from pynori.runtime.net.address import with_scheme

@@ -17,7 +17,7 @@ from pynori.backup.order import RestoreOrder
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.files import using
-from pynori.cli.place import ending_on_errors
+from pynori.cli.named_database import ending_on_errors
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.errors import BackupDoesNotExist, InvalidArgument

@@ -11,7 +11,7 @@ from pynori import limits
 from pynori.api.schemas import stored_definitions, stored_text
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
-from pynori.cli.place import database_at
+from pynori.cli.named_database import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_bytes
 

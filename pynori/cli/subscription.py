@@ -10,7 +10,7 @@ import msgspec
 from pynori.api.subscriptions import STARTS, SubscriptionState, set_consumers
 from pynori.cli import exit_codes
 from pynori.cli.caution import DRY_RUN, show_dry_run
-from pynori.cli.place import database_at
+from pynori.cli.named_database import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from pynori.backup.cancellable_work import Check, go_on
 from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
-from pynori.backup.working import Check, go_on
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.reader import check_dump
 from pynori.errors import Corrupt, InvalidArgument

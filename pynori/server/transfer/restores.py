@@ -15,13 +15,13 @@ from pynori_core.base import EngineError
 from pynori_core.documents import DocumentStore
 
 from pynori import limits
+from pynori.backup.cancellable_work import in_own_thread
 from pynori.backup.chains import files_to_restore
 from pynori.backup.files import Piece
 from pynori.backup.names import BackupFile, owner_of
 from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
 from pynori.backup.source import Origin
-from pynori.backup.working import in_own_thread
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model.compare_exchange import read_stored
 from pynori.cluster.model.records import Record, check_name, group_id

@@ -9,9 +9,9 @@ from functools import partial
 from typing import TypeVar
 
 from pynori import limits
+from pynori.backup.cancellable_work import in_own_thread
 from pynori.backup.destinations import Destination
 from pynori.backup.retention import delete_expired, mark_name
-from pynori.backup.working import in_own_thread
 from pynori.cluster.commands.task_statuses import ONE_TIME
 from pynori.cluster.model.records import values_id
 from pynori.cluster.model.sharding import ORIGINAL, plain_name

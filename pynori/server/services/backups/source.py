@@ -9,9 +9,9 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from pynori import limits
+from pynori.backup.cancellable_work import Check, go_on, wait_on_loop
 from pynori.backup.chains import WITHOUT_MAJORITY
 from pynori.backup.source import Moment, Origin, Source
-from pynori.backup.working import Check, go_on, wait_on_loop
 from pynori.cluster.commands.subscriptions import TABLE, key_of
 from pynori.cluster.consensus.store import Dump
 from pynori.cluster.model.compare_exchange import VALUES

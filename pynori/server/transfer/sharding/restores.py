@@ -15,11 +15,11 @@ from typing import Any, Final, NamedTuple
 import msgspec
 from pynori_core.documents import DocumentStore
 
+from pynori.backup.cancellable_work import Check, in_own_thread, wait_on_loop
 from pynori.backup.files import Part, Piece, Summary
 from pynori.backup.order import RestoreOrder
 from pynori.backup.parts import files_of_part
 from pynori.backup.restoring import Restoration, Rows
-from pynori.backup.working import Check, in_own_thread, wait_on_loop
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model import records, sharding
 from pynori.cluster.model.sharding import Shard

@@ -13,9 +13,9 @@ import msgspec
 
 from pynori import limits
 from pynori.backup import names
+from pynori.backup.cancellable_work import Check, go_on, in_own_thread, wait_on_loop
 from pynori.backup.files import Summary
 from pynori.backup.source import Moment
-from pynori.backup.working import Check, go_on, in_own_thread, wait_on_loop
 from pynori.backup.writing import Backup
 from pynori.cluster.commands.subscriptions import TABLE, key_of
 from pynori.cluster.state import ClusterState

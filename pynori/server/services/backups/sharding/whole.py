@@ -16,11 +16,11 @@ import msgspec
 
 from pynori.backup import names
 from pynori.backup.blocks import agreed_blocks, digest_of
+from pynori.backup.cancellable_work import Check, go_on, wait_on_loop
 from pynori.backup.destinations import Destination
 from pynori.backup.files import SHARDED_VERSION, FileWriter, Part, Summary, mark_of
 from pynori.backup.parts import files_of_part, read_part
 from pynori.backup.source import Moment
-from pynori.backup.working import Check, go_on, wait_on_loop
 from pynori.backup.writing import Backup
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model.sharding import Shard

@@ -9,7 +9,7 @@ from pynori.cluster.commands.task_statuses import status_id
 from pynori.errors import NodesNotReachable
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
-from pynori.http.handlers import etl_verify
+from pynori.http.handlers import etl_verify_operation
 from pynori.http.handlers.databases import record_of
 from pynori.replication.relay import relay
 from pynori.server.base.operations import Operation
@@ -19,7 +19,7 @@ from pynori.server.tasks.responsible import responsible_node
 
 async def start(request: Request) -> Response:
     """Start to verify an ETL task or a CDC sink, on whichever node runs it."""
-    return await _on_responsible_node(request, etl_verify.verify)
+    return await _on_responsible_node(request, etl_verify_operation.verify)
 
 
 async def state(request: Request) -> Response:
