@@ -11,9 +11,7 @@ from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import ConcurrencyError
 from pynori.http.batch import command_list
 from pynori.http.batch.fast_path import plain_answer, plain_batch
-from pynori.http.core.access import ANYBODY
-from pynori.http.core.request import Request
-from pynori.http.handlers import batches
+from pynori.http.batch.planning import BatchKind, classify, plan_commands
 from pynori.runtime.scheduling import gil
 
 DOCUMENTS = [{}, {"n": [1.5, '}"']}, {"@metadata": {"@collection": "Ä", "@id": "x"}}]
@@ -49,17 +47,17 @@ def test_both_readers_write_and_answer_the_same(run) -> None:
     async def main() -> None:
         dice, compared = random.Random(1), 0
         native, general = [await Database.create(None, name, DatabaseOptions()) for name in "ab"]
-        request = Request(None, ANYBODY, "POST", "/databases/b/bulk_docs", "", {}, None, "b", b"")
         for body in (random_body(dice) for _ in range(3_000)):
             if (batch := plain_batch(body)) is None:
                 continue
-            parsed = batches.parse(body)
-            assert parsed.transaction_mode != "ClusterWide" and not batches.identified(parsed.commands)
+            parsed = classify(command_list.parse(body))
+            assert parsed.kind is BatchKind.ORDINARY
             results, done = await outcome(native, native.submit(batch))
-            written = batches.execute(request, general, parsed.commands, None).future
+            plan = plan_commands(general, parsed.commands, "/", None)
+            written = general.submit(plan.writes)
             assert done == (await outcome(general, written))[1], body
             if results is not None:
-                assert plain_answer(results).body == batches.single_answers(parsed.commands, results).body
+                assert plain_answer(results).body == plan.respond(results).body
                 compared += 1
         await native.close()
         await general.close()

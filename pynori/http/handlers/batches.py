@@ -1,41 +1,53 @@
-"""Batches: commands of one user transaction, all or nothing. `http/batch/commands.py` says what they do."""
+"""Saves: the commands of one user transaction, all or nothing. `http/batch/commands.py` says what they do.
+
+A save goes through five steps:
+
+1. Read. The native reader takes the bodies that it knows. Any other is parsed, which also decides its `BatchKind`.
+2. Prepare. The commands become a `Plan`. A cluster-wide batch leaves here, for a module of its own.
+3. Submit. The plan goes to the database.
+4. Wait for the commit, and for the replicas and indexes that the request names.
+5. Respond.
+
+A step moves to a thread when its own work is long. A save in which no step does, and which waits only for its commit,
+is returned as a `Deferred`, so it costs no coroutine.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from contextlib import closing, suppress
-from dataclasses import replace
 from functools import partial
-from itertools import islice
 from typing import Any
 
 from pynori_core.base import let_go
 from pynori_core.bulk import Save
 
-from pynori.documents.database import Batch, Database
+from pynori.documents.database import Database
 from pynori.documents.neighbours import ForeignDocument
 from pynori.documents.patch import PatchResult
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
-from pynori.documents.wire import CHECKED_MODE, QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
-from pynori.errors import (
-    BadRequest,
-    Conflict,
-    InvalidArgument,
-    LimitExceeded,
-    OperationFailed,
-    PreconditionFailed,
-    PynoriError,
-    with_our_errors,
-)
-from pynori.http.batch.attachment_commands import MoveAttachment, PutAttachment, with_final_vectors
+from pynori.documents.wire import QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
+from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationFailed, PreconditionFailed, PynoriError
+from pynori.http.batch.attachment_commands import PutAttachment
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
-from pynori.http.batch.command_list import CommandList, parse
-from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Patching, Put, Step
-from pynori.http.batch.fast_path import plain_answer, plain_batch, read_save
-from pynori.http.batch.prefixes import NamedIds, prefix_deletion
+from pynori.http.batch.command_list import parse
+from pynori.http.batch.commands import AnyCommand, Patching, Put
+from pynori.http.batch.fast_path import plain_batch, read_save
+from pynori.http.batch.planning import (
+    BatchKind,
+    ParsedBatch,
+    Plan,
+    classify,
+    plan_commands,
+    plan_plain,
+    plan_save,
+    puts_with_identities,
+    repeat_response,
+    returns_document,
+)
 from pynori.http.core.body import BodyBroken, BufferedBody
 from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
@@ -44,77 +56,19 @@ from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.handlers import checked_batches, cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.save_waits import WAIT_FOR_INDEXES, WAIT_FOR_REPLICAS, Waits
-from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
+from pynori.limits import GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
+
+Recover = Callable[[BaseException], Coroutine[Any, Any, Response]]
 
 
 def post(request: Request) -> Reply:
     """Run several commands as one transaction: all of them, or none."""
     database = request.open_database().database
+    saving = _Saving(request, database)
     if request.query_text and QUERY_KEY in request.query:
-        write = partial(post_body, request, database)
-        return request_ids.once(request, database, write, partial(repeated, database, request.body))
-    return post_body(request, database, None)
-
-
-def post_body(request: Request, database: Database, receipt: Receipt | None) -> Reply:
-    if request.query_text and UNIQUE_KEY in request.query:
-        check_unique_fields(request, database)
-    if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
-        return post_in_turn(request, database, receipt)
-    if (save := read_save(request.body, request.id_separator(database))) is not None:
-        if save.has_patches and database.cold_reads.are_likely:
-            return post_cold(request, database, save, receipt)
-        return post_save(request, database, save, receipt)
-    return run(request, database, parse(request.body), receipt)
-
-
-async def post_cold(request: Request, database: Database, save: Save, receipt: Receipt | None) -> Answer:
-    """The writer would read the documents from the disk one by one, while all other writes wait."""
-    ids = [each.id for each in parse(request.body).commands if each.id and isinstance(each, Patching)]
-    if fetch := database.cold_reads.fetch(ids, []):
-        await fetch
-    return await settle(post_save(request, database, save, receipt))
-
-
-def post_save(request: Request, database: Database, save: Save, receipt: Receipt | None) -> Reply:
-    """A batch that was read natively."""
-
-    def submit() -> Deferred:
-        recover = partial(post_declined, request, database, receipt) if save.has_patches else None
-        if receipt is not None:
-            receipt.add(save.batch)
-        return Deferred(database.submit(save.batch), lambda results: Response(201, save.answer(results)), recover)
-
-    if save.has_patches:
-        if database.growth_refused or database.size_refused:  # a patch that changes nothing still passes
-            return run(request, database, parse(request.body), receipt)
-        if database.patches_under_schema(save.batch):  # saves the round trip to the writer, which would decline it
-            return run(request, database, parse(request.body), receipt)
-    return post_planned(request, submit)
-
-
-async def post_declined(
-    request: Request, database: Database, receipt: Receipt | None, error: BaseException
-) -> Response:
-    """The writer has declined a patch, or has refused the batch in words that are not about patches."""
-    if not isinstance(error, BadRequest | Conflict | OperationFailed):  # after these, surely nothing was written
-        raise error
-    return await post_waiting(Waits.of(request), execute(request, database, parse(request.body).commands, receipt))
-
-
-def check_unique_fields(request: Request, database: Database) -> None:
-    """The Python client keeps values unique itself. This refusal tells it about a field that another has declared."""
-    for name in request.server.state.definitions.index_tables(database.name)[0]:
-        if name.startswith(UNIQUE_PREFIX) and unique_mark(name) not in request.text(UNIQUE_KEY).split("-"):
-            raise PreconditionFailed(f"the batch was not checked against the index '{name}'. Retry the write.")
-
-
-def submit_plain(database: Database, batch: Batch, receipt: Receipt | None) -> Deferred:
-    if receipt is None:
-        return Deferred(database.submit(batch), plain_answer)
-    receipt.add(batch)
-    return Deferred(database.submit(batch), lambda results: plain_answer(results[:-1]))
+        return request_ids.once(request, database, saving.run, partial(repeat_response, database, request.body))
+    return saving.run(None)
 
 
 async def post_parts(request: Request) -> Answer:
@@ -122,160 +76,200 @@ async def post_parts(request: Request) -> Answer:
     database = request.open_database().database
     assert request.stream is not None
     parts = Parts(request.stream, request.fields[b"content-type"])
-    body = BufferedBody(request.route.body_size_bytes_max)
-    if await parts.next():
-        async for piece in parts.pieces():
-            body.push(piece)
-            await claim_of(request).hold(body.size)
-    request.body = await gil.run(body.size > LOOP_BODY_SIZE_BYTES_MAX, body.take)
-    await request.make_strict()  # the parts cannot be read a second time
-    batch = await gil.run(body.size > LOOP_BODY_SIZE_BYTES_MAX, lambda: parse(request.body))
+    await _receive_commands(request, parts)
+    saving = _Saving(request, database)
+    batch = await gil.run(saving.is_long, saving.parse)
     with closing(Uploads(database.contents)) as uploads:
-        for put in (command for command in batch.commands if isinstance(command, PutAttachment)):
-            put.check()
-            try:
-                if not await parts.next():
-                    raise BodyBroken("the body has no part for it")
-                put.take(await uploads.take(parts.pieces()))
-            except BodyBroken as error:
-                raise BodyBroken(f"attachment '{put.name}' of document '{put.id}' did not arrive: {error}") from None
-        if await parts.next():
-            raise BadRequest("the body has more parts than its AttachmentPUT commands need")
-        await uploads.store()
-        if QUERY_KEY not in request.query:
-            return await settle(run(request, database, batch, None))
-        write = partial(run, request, database, batch)
-        return await request_ids.once(request, database, write, partial(repeated, database, request.body))
+        await _receive_attachments(batch.commands, parts, uploads)
+        write = partial(saving.write_parsed, batch)
+        if QUERY_KEY in request.query:
+            return await request_ids.once(request, database, write, partial(repeat_response, database, request.body))
+        return await settle(write(None))
 
 
-def run(request: Request, database: Database, batch: CommandList, receipt: Receipt | None) -> Reply:
-    commands = batch.commands
-    check_repeatable(batch, receipt)
-    if batch.is_cluster_wide:
-        return post_cluster_wide(request, batch)
-    if identified(commands):
-        return post_identities(request, database, commands, receipt)
-    if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands)):
-        return post_large(request, Waits.of(request), database, commands, receipt)
-    if any(map(returns_document, commands)):
-        return post_waiting(Waits.of(request), execute(request, database, commands, receipt))
-    return post_planned(request, lambda: execute(request, database, commands, receipt))
+class _Saving:
+    """One request on its way through the steps. A `receipt` is stored with a batch that has a request id."""
+
+    __slots__ = ("_database", "_parsed", "_request", "_separator", "is_long")
+
+    def __init__(self, request: Request, database: Database) -> None:
+        self._request = request
+        self._database = database
+        self._separator = request.id_separator(database)
+        self._parsed: ParsedBatch | None = None
+        self.is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
+
+    # ---- read
+
+    def run(self, receipt: Receipt | None) -> Reply:
+        """Read the body, and take it through the other steps."""
+        request = self._request
+        if request.query_text and UNIQUE_KEY in request.query:
+            _check_unique_fields(request, self._database)
+        if self.is_long:
+            return self._run_long(receipt)
+        save = read_save(request.body, self._separator)
+        if save is None:
+            return self.write_parsed(self.parse(), receipt)
+        if save.has_patches and self._database.cold_reads.are_likely:
+            return self._write_when_fetched(save, receipt)
+        return self._write_native(save, receipt)
+
+    async def _run_long(self, receipt: Receipt | None) -> Answer:
+        """Do the same for a long body, which is read in a thread when its database has a turn."""
+        request = self._request
+        database = self._database
+        async with request.server.turns.turn(database.id):
+            waits = Waits.of(request)
+            async with database.parsing:
+                plain = await asyncio.to_thread(plain_batch, request.body, self._separator)
+            if plain is not None:
+                return await _finish(self._submit(plan_plain(plain, receipt)), waits)
+            async with database.parsing:
+                batch = await asyncio.to_thread(self.parse)
+            response = await settle(self.write_parsed(batch, receipt))
+            await asyncio.to_thread(let_go, batch.commands)
+            return response
+
+    def parse(self) -> ParsedBatch:
+        """Return the commands of the body. Only the first call parses it."""
+        if self._parsed is None:
+            self._parsed = classify(parse(self._request.body))
+        return self._parsed
+
+    # ---- prepare what was read natively
+
+    def _write_native(self, save: Save, receipt: Receipt | None) -> Reply:
+        recover = None
+        if save.has_patches:
+            if not self._may_writer_patch(save):
+                return self.write_parsed(self.parse(), receipt)
+            recover = partial(self._write_declined, receipt)
+        waits = Waits.of(self._request) if self._request.query_text and _names_waits(self._request) else None
+        submitted = self._submit(plan_save(save, receipt), recover)
+        return submitted if waits is None else _finish(submitted, waits)
+
+    def _may_writer_patch(self, save: Save) -> bool:
+        database = self._database
+        if database.growth_refused or database.size_refused:  # a patch that changes nothing still passes
+            return False
+        return not database.patches_under_schema(save.batch)
+
+    async def _write_when_fetched(self, save: Save, receipt: Receipt | None) -> Answer:
+        """Fetch the patched documents first. The writer would read them one by one, while all other writes wait."""
+        ids = [command.id for command in self.parse().commands if command.id and isinstance(command, Patching)]
+        if fetch := self._database.cold_reads.fetch(ids, []):
+            await fetch
+        return await settle(self._write_native(save, receipt))
+
+    async def _write_declined(self, receipt: Receipt | None, error: BaseException) -> Response:
+        """Write the parsed commands, after the writer has declined a patch or given an error that ignores patches."""
+        if not isinstance(error, BadRequest | Conflict | OperationFailed):  # after these, surely nothing was written
+            raise error
+        waits = Waits.of(self._request)
+        return await _finish(self._submit(self._plan(self.parse(), receipt)), waits)
+
+    # ---- prepare what was parsed
+
+    def write_parsed(self, batch: ParsedBatch, receipt: Receipt | None) -> Reply:
+        """Take a parsed batch through the remaining steps, as its kind demands."""
+        if receipt is not None and not batch.is_repeatable:
+            raise InvalidArgument("a batch with 'requestId' cannot be cluster-wide or delete by prefix")
+        match batch.kind:
+            case BatchKind.ORDINARY:
+                return self._write_ordinary(batch, receipt)
+            case BatchKind.IDENTITIES:
+                return self._write_with_identities(batch, receipt)
+            case BatchKind.CLUSTER_WIDE:
+                return cluster_batches.post(self._request, batch.commands)
+            case BatchKind.CHECKED:
+                return checked_batches.post(self._request, batch.commands)
+
+    def _write_ordinary(self, batch: ParsedBatch, receipt: Receipt | None) -> Reply:
+        request = self._request
+        if self._is_large(batch):
+            return self._write_large(batch, receipt, Waits.of(request))
+        # Returned documents may be large, or have extensions on another shard, and only `_finish` sees to that.
+        if _names_waits(request) or any(map(returns_document, batch.commands)):
+            waits = Waits.of(request)
+            return _finish(self._submit(self._plan(batch, receipt)), waits)
+        return self._submit(self._plan(batch, receipt))
+
+    async def _write_large(self, batch: ParsedBatch, receipt: Receipt | None, waits: Waits) -> Response:
+        plan = await asyncio.to_thread(self._plan, batch, receipt)
+        return await _finish(self._submit(plan), waits)
+
+    async def _write_with_identities(self, batch: ParsedBatch, receipt: Receipt | None) -> Response:
+        """Take numbers from the cluster and write, again with other numbers while an id turns out to be in use."""
+        waits = Waits.of(self._request)
+        is_large = self._is_large(batch)
+        puts, names, other_keys = await gil.run(is_large, partial(_survey_identities, batch.commands))
+
+        def plan_with(ids: Sequence[str]) -> Plan:
+            for put, id in zip(puts, ids, strict=True):
+                put.id = id
+                put.change_vector = put.change_vector or ""
+            return self._plan(batch, receipt)
+
+        async def write(ids: Sequence[str]) -> Deferred:
+            submitted = self._submit(await gil.run(is_large, partial(plan_with, ids)))
+            await submitted.future
+            return submitted
+
+        return await _finish(await write_identified(self._request, self._database, names, write, other_keys), waits)
+
+    def _is_large(self, batch: ParsedBatch) -> bool:
+        """Return whether preparing the batch takes too long for the event loop."""
+        return self.is_long or batch.deletes_prefix
+
+    def _plan(self, batch: ParsedBatch, receipt: Receipt | None) -> Plan:
+        return plan_commands(self._database, batch.commands, self._separator, receipt)
+
+    # ---- submit
+
+    def _submit(self, plan: Plan, recover: Recover | None = None) -> Deferred:
+        """Hand a plan to the database. If the write fails, `recover` gets the error and gives the response."""
+        if isinstance(plan.writes, list):
+            return Deferred(self._database.prepare(plan.writes, self._separator), plan.respond, recover)
+        return Deferred(self._database.submit(plan.writes), plan.respond, recover)
 
 
-def post_cluster_wide(request: Request, batch: CommandList) -> Coroutine[Any, Any, Response]:
-    post = checked_batches.post if batch.transaction_mode == CHECKED_MODE else cluster_batches.post
-    return post(request, batch.commands)
+# ---- wait and respond
 
 
-def check_repeatable(batch: CommandList, receipt: Receipt | None) -> None:
-    """Raises: InvalidArgument for a batch with a request id whose response could not be repeated."""
-    if receipt is not None and (batch.is_cluster_wide or any(map(deletes_prefix, batch.commands))):
-        raise InvalidArgument("a batch with 'requestId' cannot be cluster-wide or delete by prefix")
+def _names_waits(request: Request) -> bool:
+    """Return whether a request asks to wait for indexes or replicas."""
+    return bool(request.query_text) and (WAIT_FOR_INDEXES in request.query or WAIT_FOR_REPLICAS in request.query)
 
 
-def repeated(database: Database, body: bytes, results: Sequence[Any]) -> Response:
-    """The response to a batch that was written before, with these results."""
-    batch = parse(body)
-    is_by_writer = not any(isinstance(each, PatchResult) for each in results)
-    if is_by_writer and any(isinstance(each, Patching) for each in batch.commands) and (save := read_save(body)):
-        return Response(201, save.answer(list(results)))
-    if not any(map(needs_preparing, batch.commands)):
-        return single_answers(batch.commands, results)
-    return prepared_answers(batch.commands, all_steps(database, batch.commands), results)
-
-
-def post_planned(request: Request, submit: Callable[[], Deferred]) -> Reply:
-    if request.query_text and (WAIT_FOR_INDEXES in request.query or WAIT_FOR_REPLICAS in request.query):
-        return post_waiting(Waits.of(request), submit())
-    return submit()
-
-
-async def post_in_turn(request: Request, database: Database, receipt: Receipt | None) -> Response:
-    async with request.server.turns.turn(database.id):
-        return await post_long_body(request, database, receipt)
-
-
-async def post_long_body(request: Request, database: Database, receipt: Receipt | None) -> Response:
-    """A batch that is read in a thread."""
-    waits = Waits.of(request)
-    async with database.parsing:
-        plain = await asyncio.to_thread(plain_batch, request.body, request.id_separator(database))
-    if plain is not None:
-        return await post_waiting(waits, submit_plain(database, plain, receipt))
-    async with database.parsing:
-        batch = await asyncio.to_thread(parse, request.body)
-    check_repeatable(batch, receipt)
-    if batch.is_cluster_wide:
-        response = await post_cluster_wide(request, batch)
-    elif await asyncio.to_thread(identified, batch.commands):
-        response = await post_identities(request, database, batch.commands, receipt)
-    else:
-        response = await post_large(request, waits, database, batch.commands, receipt)
-    await asyncio.to_thread(let_go, batch.commands)
-    return response
-
-
-async def post_large(
-    request: Request, waits: Waits, database: Database, commands: list[AnyCommand], receipt: Receipt | None
-) -> Response:
-    """A batch whose commands are made in a thread."""
-    submit = await asyncio.to_thread(plan, request, database, commands, receipt)
-    return await post_waiting(waits, submit())
-
-
-def identified(commands: Sequence[AnyCommand]) -> list[Put]:
-    """The puts whose ids need a number."""
-    return [command for command in commands if isinstance(command, Put) and command.needs_identity]
-
-
-async def post_identities(
-    request: Request, database: Database, commands: list[AnyCommand], receipt: Receipt | None
-) -> Response:
-    """A batch that needs numbers from the cluster before it can be written."""
-    waits = Waits.of(request)
-    is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands))
-
-    def survey() -> tuple[list[Put], list[str], set[bytes]]:
-        puts = identified(commands)
-        beside = {key(each.id) for each in commands if each.id and not each.id.endswith(IDENTITY_SUFFIX)}
-        return puts, [str(put.id) for put in puts], beside
-
-    def plan_with(ids: Sequence[str]) -> Callable[[], Deferred]:
-        for put, id in zip(puts, ids, strict=True):
-            put.id, put.change_vector = id, put.change_vector or ""
-        return plan(request, database, commands, receipt)
-
-    async def write(ids: Sequence[str]) -> Deferred:
-        submit = await gil.run(is_long, lambda: plan_with(ids))
-        deferred = submit()
-        await deferred.future
-        return deferred
-
-    puts, names, beside = await gil.run(is_long, survey)
-    return await post_waiting(waits, await write_identified(request, database, names, write, beside))
-
-
-async def post_waiting(waits: Waits, deferred: Deferred) -> Response:
-    """Write the batch, then wait for the replicas and indexes that the request names."""
+async def _finish(submitted: Deferred, waits: Waits) -> Response:
+    """Wait for the commit and for what the request names, and return the response."""
     try:
-        results = await deferred.future
+        results = await submitted.future
     except PynoriError as error:
-        if deferred.recover is None:
+        if submitted.recover is None:
             raise
-        recovered: Response = await deferred.recover(error)
+        recovered: Response = await submitted.recover(error)
         return recovered
     await waits.run(results)
     if waits.opened.shard.instance is not None:
-        await fetch_patched_elsewhere(waits.opened.database, results)
-    render: Callable[[Any], Response] = deferred.render
-    if len(results) <= GIL_STEP_ITEMS and sum(map(patched_size_bytes, results)) <= LOOP_BODY_SIZE_BYTES_MAX:
+        await _fetch_patched_elsewhere(waits.opened.database, results)
+    return await _respond(submitted.render, results)
+
+
+async def _respond(render: Callable[[Any], Response], results: list[Any]) -> Response:
+    if len(results) <= GIL_STEP_ITEMS and sum(map(_patched_size_bytes, results)) <= LOOP_BODY_SIZE_BYTES_MAX:
         return render(results)
     response = await asyncio.to_thread(render, results)
     await asyncio.to_thread(let_go, results)
     return response
 
 
-async def fetch_patched_elsewhere(database: Database, results: Sequence[object]) -> None:
+def _patched_size_bytes(result: object) -> int:
+    return len(result.document or b"") if isinstance(result, PatchResult) else 0
+
+
+async def _fetch_patched_elsewhere(database: Database, results: Sequence[object]) -> None:
     """Fetch the documents of other shards whose extensions a patch may have changed, for `modified_document`."""
     patches = (result for result in results if isinstance(result, PatchResult) and result.may_have_new_lists)
     foreign = [patch for patch in patches if not database.holds(patch.id)]
@@ -289,96 +283,44 @@ async def fetch_patched_elsewhere(database: Database, results: Sequence[object])
             patch.read = documents.get
 
 
-def patched_size_bytes(result: object) -> int:
-    return len(result.document or b"") if isinstance(result, PatchResult) else 0
+# ---- helpers of the first two steps
 
 
-def execute(request: Request, database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None) -> Deferred:
-    """Write the commands; those with patches, checks or deletions by prefix among them are prepared first."""
-    return plan(request, database, commands, receipt)()
+async def _receive_commands(request: Request, parts: Parts) -> None:
+    """Make the first part the body of the request."""
+    body = BufferedBody(request.route.body_size_bytes_max)
+    if await parts.next():
+        async for piece in parts.pieces():
+            body.push(piece)
+            await claim_of(request).hold(body.size)
+    request.body = await gil.run(body.size > LOOP_BODY_SIZE_BYTES_MAX, body.take)
+    await request.make_strict()  # the parts cannot be read a second time
 
 
-def plan(
-    request: Request, database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None
-) -> Callable[[], Deferred]:
-    """The part of `execute` that any thread may run. Returns the rest, which belongs on the event loop."""
-    separator = request.id_separator(database)
-    checks = commands[0] if commands and isinstance(commands[0], CheckReads) else None
-    writes = commands if checks is None else commands[1:]
-    if not any(map(needs_preparing, writes)):
-        batch, checked = database.client_batch(separator), () if checks is None else checks.steps()
-        for check in checked:
-            batch.check(check.id, check.change_vector)
-        for command in writes:
-            command.add(batch)
-        if receipt is not None:
-            receipt.add(batch)
-        if checks is None:
-            return lambda: Deferred(database.submit(batch), partial(single_answers, commands))
-        own = [checked, *(each.steps() for each in writes)]
-        return lambda: Deferred(database.submit(batch), partial(prepared_answers, commands, own))
-    steps = all_steps(database, commands)
-    flat = [step for own in steps for step in own]
-    if receipt is not None:
-        flat.append(replace(receipt, keeps_documents=any(map(returns_document, commands))))
-    return lambda: Deferred(database.prepare(flat, separator), partial(prepared_answers, commands, steps))
+async def _receive_attachments(commands: Sequence[AnyCommand], parts: Parts, uploads: Uploads) -> None:
+    """Store each further part as the content of the next AttachmentPUT command."""
+    for put in (command for command in commands if isinstance(command, PutAttachment)):
+        put.check()
+        try:
+            if not await parts.next():
+                raise BodyBroken("the body has no part for it")
+            put.take(await uploads.take(parts.pieces()))
+        except BodyBroken as error:
+            raise BodyBroken(f"attachment '{put.name}' of document '{put.id}' did not arrive: {error}") from None
+    if await parts.next():
+        raise BadRequest("the body has more parts than its AttachmentPUT commands need")
+    await uploads.store()
 
 
-@with_our_errors
-def all_steps(database: Database, commands: Sequence[AnyCommand]) -> list[list[Step]]:
-    """The steps of each command. Raises: BadRequest."""
-    steps: list[list[Step]] = []
-    named = NamedIds(commands)
-    count = 0
-    for place, command in enumerate(commands):
-        if deletes_prefix(command):
-            deletion = prefix_deletion(database, command.needed_id(), named, place)
-            steps.append([deletion])
-            count += len(deletion.known_ids) or 1
-        else:
-            steps.append([*command.steps()])
-            count += len(steps[-1])
-        if count > BATCH_COMMANDS_MAX:
-            raise LimitExceeded(f"the batch has more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
-    return steps
+def _check_unique_fields(request: Request, database: Database) -> None:
+    """Tell the Python client, which keeps values unique itself, about a field that another one has declared."""
+    for name in request.server.state.definitions.index_tables(database.name)[0]:
+        if name.startswith(UNIQUE_PREFIX) and unique_mark(name) not in request.text(UNIQUE_KEY).split("-"):
+            raise PreconditionFailed(f"the batch was not checked against the index '{name}'. Retry the write.")
 
 
-def prepared_answers(
-    commands: Sequence[AnyCommand], steps: Sequence[Sequence[Step]], results: Sequence[Any]
-) -> Response:
-    rest = iter(results)
-    shapes: list[dict[str, Any]] = []
-    for command, own in zip(commands, steps, strict=True):
-        found = list(islice(rest, len(own)))
-        if isinstance(command, Delete) and command.id_prefixed:
-            shapes.append(command.answer_prefix(found[0]))
-        elif isinstance(command, CheckReads | MoveAttachment):
-            shapes.append(command.answer(found))
-        elif isinstance(command, Put):
-            shapes.append(command.answer(found[-1]))
-        else:
-            shapes += map(command.answer, found)
-    return batch_answer(with_final_vectors(shapes, results))
-
-
-def needs_preparing(command: AnyCommand) -> bool:
-    """Whether what a command writes depends on what is stored."""
-    return command.forces_revision if isinstance(command, Put) else command.is_prepared or deletes_prefix(command)
-
-
-def returns_document(command: AnyCommand) -> bool:
-    return isinstance(command, Patching) and bool(command.return_document)
-
-
-def deletes_prefix(command: AnyCommand) -> bool:
-    return isinstance(command, Delete) and bool(command.id_prefixed)
-
-
-def single_answers(commands: Sequence[AnyCommand], results: Sequence[Any]) -> Response:
-    """results: one for each of the commands, and perhaps that of a receipt."""
-    shapes = (command.answer(result) for command, result in zip(commands, results[: len(commands)], strict=True))
-    return batch_answer(with_final_vectors(shapes, results))
-
-
-def batch_answer(shapes: Iterable[dict[str, Any]]) -> Response:
-    return Response(201, b"".join((b'{"Results":', gil.encoded(shapes), b"}")))
+def _survey_identities(commands: Sequence[AnyCommand]) -> tuple[list[Put], list[str], set[bytes]]:
+    """Return the puts that need a number, the names of their identities, and the keys of all complete ids."""
+    puts = puts_with_identities(commands)
+    keys = {key(command.id) for command in commands if command.id and not command.id.endswith(IDENTITY_SUFFIX)}
+    return puts, [str(put.id) for put in puts], keys
