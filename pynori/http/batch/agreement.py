@@ -26,18 +26,14 @@ from pynori.errors import (
     OutcomeNotKnown,
     PynoriError,
     RaftConcurrency,
-    ShardUnavailable,
 )
-from pynori.http.core.access import Permission
-from pynori.http.core.request import Request
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from pynori.server.sharding.calls import Needs
 from pynori.sharding.parts import Part
-from pynori.sharding.shards import Instance, Shards, together
+from pynori.sharding.shards import Instance, together
 
-CATCH_UP_CALL: Final = "apply transactions"
 HOLD_CALL: Final = "hold"
 END_HOLD_CALL: Final = "end hold"
 DELETED_CALL: Final = "deleted cluster-wide"
@@ -181,31 +177,6 @@ async def _refuse_deleted(opened: OpenDatabase, seen: Mapping[str, str]) -> int:
     return since
 
 
-async def catch_up_with_cluster(request: Request) -> None:
-    """Return when the database of a request has all transactions that were committed before the request came."""
-    if not request.database_name or not request.may(Permission.READ):
-        return
-    server, name = request.server, request.database_name.lower()
-    await server.state.driver.read_barrier()
-    index = server.state.raft_index
-    shard_map = server.state.sharded.get(name)
-    if shard_map is not None and shard_map.name.lower() == name:
-        if await is_supported(server.state):  # older nodes do not take the call
-            shards = Shards(server.sharding.network, name)
-            await shards.retrying(partial(_catch_up_shards, shards, index))
-    elif (opened := server.databases.look_up(name)[0]) is not None:  # one that is loaded later catches up then
-        await opened.holds.catch_up(index)
-
-
-async def _catch_up_shards(shards: Shards, index: int) -> None:
-    async def catch_up(shard: Shard) -> None:
-        with suppress(ShardUnavailable):  # a request that needs this shard fails by itself
-            await shards.call(shard, CATCH_UP_CALL, index)
-
-    reachable = [shard for shard in shards.map.shards if any(map(shards.network.is_reachable, shard.members))]
-    await together(map(catch_up, reachable))
-
-
 def register_calls(server: Server) -> None:
     """Let the node that proposes a transaction have it checked by the other shards."""
 
@@ -214,7 +185,6 @@ def register_calls(server: Server) -> None:
         return await opened.holds.take(id, index, await gil.run(part.is_large, part.batch))
 
     calls = server.sharding.calls
-    calls.register(CATCH_UP_CALL, lambda opened, index: opened.holds.catch_up(index))
     calls.register(HOLD_CALL, hold)
     calls.register(END_HOLD_CALL, lambda opened, id, index: opened.holds.end(id, index), Needs.OPEN)
     calls.register(DELETED_CALL, _refuse_deleted)

@@ -28,7 +28,6 @@ from pynori.cluster.model.sharding import ShardMap
 from pynori.config import Settings
 from pynori.documents.wire import LATEST_INDEX
 from pynori.errors import BadRequest, Overloaded, PynoriError
-from pynori.http.batch.agreement import catch_up_with_cluster
 from pynori.http.connection.deadlines import ListenerLimits, check_time
 from pynori.http.connection.network import create_network, network_families
 from pynori.http.connection.protocol import Connection
@@ -44,6 +43,7 @@ from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settl
 from pynori.http.core.router import Router
 from pynori.http.core.shapes import error_response
 from pynori.http.core.stopping import StoredWaits
+from pynori.http.handlers.confirmed_reads import catch_up_with_cluster
 from pynori.http.routes import ROUTES
 from pynori.http.sharding.table import register_calls
 from pynori.limits import (
