@@ -1,9 +1,9 @@
 """One database, as the server and embedding programs use it: reads return at once, writes return futures.
 
 A read runs where it is called, on its own snapshot. It takes microseconds when its pages are in memory, so it belongs
-on the event loop. Listings and streams may take long, and may run in a thread. A write goes to the engine's writer. Its
-future is resolved when the commit is durable, with one wake-up for all futures of the commit. A database belongs to the
-event loop on which it was opened; writes and `close` are called there.
+on the event loop. Listings and streams may take long, and may run in a thread. A write goes to the engine's writer when
+`admission.py` lets it. Its future is resolved when the commit is durable, with one wake-up for all futures of the
+commit. A database belongs to the event loop on which it was opened; writes and `close` are called there.
 
 Errors of the engine leave as those of `pynori.errors`. Only the methods of a Batch raise the engine's own.
 """
@@ -13,11 +13,11 @@ from __future__ import annotations
 import asyncio
 import functools
 import threading
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
-from contextlib import closing, contextmanager, nullcontext
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, TypeVar
+from typing import IO, TYPE_CHECKING, Any
 
 from pynori_core.base import EngineError
 from pynori_core.documents import (
@@ -43,20 +43,20 @@ from pynori_core.documents import (
     outgoing,
 )
 from pynori_core.tools import Compaction, RowCounts, count_rows, scrub
-from pynori_core.writer import Dispatcher, DocumentWriter, first_patched_id
+from pynori_core.writer import Dispatcher, DocumentWriter
 
 from pynori import limits
+from pynori.documents.admission import WriteAdmission
 from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
-from pynori.documents.locks import Lock, Locks
+from pynori.documents.locks import Locks
 from pynori.documents.neighbours import BlockingReads, ForeignDocument, Neighbours, as_read
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
-from pynori.documents.validation import Schemas
-from pynori.errors import DatabaseClosed, DiskFull, Overloaded, PynoriError, from_engine, with_our_errors
+from pynori.errors import Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.files.folders import remove_folder
@@ -68,7 +68,6 @@ from pynori.runtime.threadsafe.locking import OwningThread
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
 from pynori.runtime.time.clock import Clock, SystemClock
 from pynori.schemas.child import SchemaChild
-from pynori.schemas.schema import Schema
 from pynori.security.keys import Key
 from pynori.security.sealed_temporary import temporary_file
 from pynori.text.filters import lower
@@ -87,7 +86,6 @@ __all__ = [
     "LoadedDocuments", "Outgoing", "StoredDocument", "StreamItem", "Version",
 ]  # fmt: skip
 
-Result = TypeVar("Result")
 PAGE_SIZE_MAX = 2**31 - 1
 REPLICATION_POSITION = "replication/"  # before the database id of a sender
 
@@ -135,17 +133,12 @@ class Database:
         # result that has to be streamed.
         self.bounded = DocumentReader(store, size_bytes_max=limits.WHOLE_ANSWER_SIZE_BYTES_MAX)
         self._writer = writer or DocumentWriter(store)
-        self._growth_refused: str | None = self._writer.growth_refused
-        self._size_refused: str | None = None
-        self._writes_refused: str | None = None
-        self._schemas: Schemas | None = None
-        self._waiting_batches: set[asyncio.Task[Any]] = set()  # of batches that wait for the validator or a lock
-        self._schema_child = SchemaChild()
         self.report_child = SchemaChild()  # reports have their own, so that writes do not wait for them
         self.query_memory = QueryMemory()
         self._loop = asyncio.get_running_loop()
         self.owner = OwningThread(f"database {name}")  # other threads may only read, through snapshots
         self._dispatcher = Dispatcher.acquire(self._loop, from_engine)
+        self.admission = WriteAdmission(self, self._writer, self._dispatcher)
         self.cold_reads = ColdReads(store)
         self._streams: SharedWeakSet[DocumentStream] = SharedWeakSet()
         self._snapshots: SharedWeakSet[DocumentSnapshot] = SharedWeakSet()
@@ -211,6 +204,7 @@ class Database:
     async def close(self) -> None:
         """Finish the writes on their way, end the streams, close the files. A second call waits for the first."""
         if self._closing is None:
+            self.admission.begin_closing()
             self._closing = self._loop.create_task(self._close(), name=f"close database {self.name}")
         await asyncio.shield(self._closing)
 
@@ -219,9 +213,7 @@ class Database:
             await self._patches.close()
         if self.options.scripts is None:
             self._scripts.close()
-        if self._waiting_batches:
-            await asyncio.wait(self._waiting_batches)
-        self._schema_child.close()
+        await self.admission.close()
         self.report_child.close()
         await self.cold_reads.close()
         await self.contents.stop()
@@ -577,38 +569,8 @@ class Database:
 
     @property
     def growth_refused(self) -> str | None:
-        """The reason why the disk is too full for new documents, or None. Deletes are never refused."""
-        return self._growth_refused
-
-    @growth_refused.setter
-    def growth_refused(self, reason: str | None) -> None:
-        self._growth_refused = reason
-        self._tell_refusal()
-
-    @property
-    def size_refused(self) -> str | None:
-        """The reason why the database has reached its own size limit, or None.
-
-        Unlike `growth_refused`, it does not stop writes that another instance or the cluster has accepted.
-        """
-        return self._size_refused
-
-    @size_refused.setter
-    def size_refused(self, reason: str | None) -> None:
-        self._size_refused = reason
-        self._tell_refusal()
-
-    def refuse_writes(self, reason: str) -> None:
-        """Raise DiskFull for every later write, deletes too: the files would not keep it. Reads go on."""
-        self.growth_refused = self._writes_refused = reason
-
-    def accept_writes(self) -> None:
-        """Undo `refuse_writes`."""
-        self.growth_refused = self._writes_refused = None
-
-    def _check_writable(self) -> None:
-        if self._writes_refused is not None:
-            raise DiskFull(self._writes_refused)
+        """The reason why the disk is too full for new documents, or None."""
+        return self.admission.growth_refused
 
     @with_our_errors
     def exempt_versions_before(self, ticks: int) -> None:
@@ -631,24 +593,6 @@ class Database:
         self._writer.end_ids_with(tag.encode())
         self.id_tag = tag
 
-    def check_size(self) -> None:
-        """Raise DiskFull if the database has reached its own size limit."""
-        if self._size_refused is not None:
-            raise DiskFull(self._size_refused)
-
-    def _tell_refusal(self) -> None:
-        self._writer.growth_refused = self._growth_refused or self._size_refused
-
-    @contextmanager
-    def _beyond_size_limit(self) -> Iterator[None]:
-        """Lift the database's size limit for one call that hands a batch to the writer."""
-        self._check_writable()
-        self._writer.growth_refused = self._growth_refused
-        try:
-            yield
-        finally:
-            self._tell_refusal()
-
     @with_our_errors
     def checkpoint(self) -> None:
         """Write all commits to their place in the data file, so that journals can be used again. Blocks."""
@@ -664,55 +608,12 @@ class Database:
         batch.separator = separator
         return batch
 
-    @with_our_errors
-    def enforce_schemas(self, schemas: Mapping[str, Schema]) -> None:
-        """Refuse later puts that do not fit these schemas, which are given by the names of their collections."""
-        if schemas:
-            self._schemas = Schemas(schemas, self._schema_child)
-            self._writer.validate_with(self._schemas.validate, self._schemas.collections)
-        else:
-            self._schemas = None
-            self._writer.validate_with(None, None)
-
-    def patches_under_schema(self, batch: Batch) -> bool:
-        """Return whether the first native patch of a batch is in a collection with a schema, where it is declined."""
-        if self._schemas is None or (id := first_patched_id(batch)) is None:
-            return False
-        try:
-            head = self._reader.head(id)
-        except EngineError:  # the writer declines it for that reason
-            return False
-        return head is not None and self._schemas.covers(head.collection)
-
-    async def validate(self, batch: Batch) -> None:
-        """Raise SchemaViolation if a document of the batch does not fit its schema. Nothing is written."""
-        if self._schemas is None:
-            return
-        if self._schemas.is_quick(batch):
-            self._schemas.validate(batch)
-        else:
-            await self._schemas.validate_in_background(batch)
-
     def submit(self, batch: Batch, skips_validation: bool = False) -> asyncio.Future[list[CommandResult]]:
         """Write a batch as one transaction: all of it or nothing. The batch cannot be used again.
 
         A batch that takes long to validate, meets a lock or concerns other shards may be overtaken by later ones.
         """
-        return self._submit(batch, False, skips_validation)
-
-    def _submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
-        self.owner.check()
-        self._check_writable()
-        if self._is_held_back(batch, is_accepted):
-            return self._submit_held_back(batch, is_accepted, skips_validation)
-        if self._schemas is not None and not skips_validation and not self._schemas.is_quick(batch):
-            return self._start_waiting(self._validate_and_submit(batch, is_accepted))
-        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
-        try:
-            self._writer.submit(batch, future, self._dispatcher, False, skips_validation)
-        except EngineError as error:
-            raise from_engine(error) from error
-        return future
+        return self.admission.submit(batch, False, skips_validation)
 
     def submit_here(
         self, batch: Batch, is_accepted: bool = False, timestamp: int = 0
@@ -721,14 +622,7 @@ class Database:
 
         timestamp: the ticks that several shards have agreed on for their parts of a batch. 0 means the present.
         """
-        self._check_writable()
-        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
-        try:
-            with self._beyond_size_limit() if is_accepted else nullcontext():
-                self._writer.submit(batch, future, self._dispatcher, False, True, timestamp)
-        except EngineError as error:
-            raise from_engine(error) from error
-        return future
+        return self.admission.submit_here(batch, is_accepted, timestamp)
 
     @with_our_errors
     def next_timestamp(self) -> int:
@@ -741,78 +635,30 @@ class Database:
         note_command("barrier", b"", b"").add(barrier)  # erases a note that never exists
         return self.submit_here(barrier)
 
-    def _is_held_back(self, batch: Batch, is_accepted: bool = False) -> bool:
-        if self.neighbours is not None:
-            return not self.neighbours.lets_pass(batch, is_accepted)
-        return bool(self.locks) and self.locks.blocker_of(Lock(batch), is_accepted) is not None
-
-    def _submit_held_back(
-        self, batch: Batch, is_accepted: bool = False, skips_validation: bool = False
-    ) -> asyncio.Future[list[CommandResult]]:
-        if self.neighbours is not None:
-            return self.neighbours.submit(batch, is_accepted, skips_validation)
-        return self._start_waiting(self._submit_when_free(batch, is_accepted, skips_validation))
-
-    async def _submit_when_free(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
-        await self.locks.wait_until_free(Lock(batch), is_accepted=is_accepted)
-        return await self._submit(batch, is_accepted, skips_validation)
-
-    def _start_waiting(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
-        if self._closing is not None:
-            work.close()
-            raise DatabaseClosed(f"the database '{self.name}' is closed")
-        task = self._loop.create_task(work, name=f"waiting batch of {self.name}")
-        self._waiting_batches.add(task)
-        task.add_done_callback(self._waiting_batches.discard)
-        return task
-
-    async def _validate_and_submit(self, batch: Batch, is_accepted: bool = False) -> list[CommandResult]:
-        schemas = None
-        while schemas is not self._schemas:  # they may change while the batch is being validated
-            schemas = self._schemas
-            await self.validate(batch)
-        return await self._submit(batch, is_accepted, skips_validation=True)
-
-    async def _validate_and_put(self, batch: Batch) -> CommandResult:
-        return (await self._validate_and_submit(batch))[0]
-
     def submit_accepted(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
         """Submit a batch even if the database has reached its size limit."""
-        with self._beyond_size_limit():
-            return self._submit(batch, is_accepted=True, skips_validation=False)
+        return self.admission.submit_accepted(batch)
 
     def put(
         self, id: str, body: bytes, expected_change_vector: str | None = None, separator: str = "/"
     ) -> asyncio.Future[CommandResult]:
         """Store a document. expected_change_vector: None, do not care; "", must not exist."""
         batch = self.client_batch(separator)
-        self.owner.check()
-        future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.put(id, body, expected_change_vector)
-            if self._is_held_back(batch):
-                return self._loop.create_task(_only(self._submit_held_back(batch)))
-            if self._schemas is not None and not self._schemas.is_quick(batch):
-                return self._start_waiting(self._validate_and_put(batch))
-            self._writer.submit(batch, future, self._dispatcher, True)
+            return self.admission.submit_single(batch)
         except EngineError as error:
             raise from_engine(error) from error
-        return future
 
     def delete(self, id: str, expected_change_vector: str | None = None) -> asyncio.Future[CommandResult]:
         """Delete a document; deleting a missing one succeeds unless a change vector is expected."""
+        self.admission.check_writable()
         batch = Batch()
-        self.owner.check()
-        self._check_writable()
-        future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.delete(id, expected_change_vector)
-            if self._is_held_back(batch):
-                return self._loop.create_task(_only(self._submit_held_back(batch)))
-            self._writer.submit(batch, future, self._dispatcher, True)
+            return self.admission.submit_single(batch)
         except EngineError as error:
             raise from_engine(error) from error
-        return future
 
     def extend(self, *commands: ExtensionCommand) -> asyncio.Future[list[CommandResult]]:
         """Change attachments, counters, time series or revisions in one transaction."""
@@ -841,7 +687,7 @@ class Database:
 
     def execute(self, batch: Batch) -> list[CommandResult]:
         """Write a batch and block until it is durable, without the GIL. Use it in threads, or without an event loop."""
-        self._check_writable()
+        self.admission.check_writable()
         try:
             return self._writer.execute(batch)
         except EngineError as error:
@@ -893,24 +739,7 @@ class Database:
 
     def apply_batch(self, batch: Batch) -> asyncio.Future[Applied]:
         """Write what `frame_batch` made. A large frame is made in a thread."""
-        self.owner.check()
-        if self._is_held_back(batch, is_accepted=True):
-            return self._loop.create_task(self._apply_when_unlocked(batch))
-        return self._apply_now(batch)
-
-    async def _apply_when_unlocked(self, batch: Batch) -> Applied:
-        if self.neighbours is not None:
-            await self.neighbours.wait_for_locks(batch, is_accepted=True)
-        return await self._apply_now(batch)
-
-    def _apply_now(self, batch: Batch) -> asyncio.Future[Applied]:
-        future: asyncio.Future[Applied] = self._loop.create_future()
-        try:
-            with self._beyond_size_limit():
-                self._writer.submit_frame(batch, future, self._dispatcher)
-        except EngineError as error:
-            raise from_engine(error) from error
-        return future
+        return self.admission.submit_frame(batch)
 
     @property
     def conflict_count(self) -> int:
@@ -937,17 +766,11 @@ class Database:
         and nothing else. So instances that resolve a conflict to the same document make the same version.
         """
         batch = Batch()
-        self.owner.check()
-        future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.resolve(id, body, versions)
-            if self._is_held_back(batch, is_accepted=True):
-                return self._loop.create_task(_only(self._submit_held_back(batch, is_accepted=True)))
-            with self._beyond_size_limit():
-                self._writer.submit(batch, future, self._dispatcher, True)
+            return self.admission.submit_resolution(batch)
         except EngineError as error:
             raise from_engine(error) from error
-        return future
 
     # ---- id ranges
 
@@ -977,10 +800,6 @@ class Database:
     def return_hilo(self, tag: str, end: int, last: int) -> asyncio.Future[int]:
         """Give back the numbers of a range that a client did not use, if no other range was given since."""
         return self._hilo.give_back(tag, end, last)
-
-
-async def _only(results: Awaitable[list[CommandResult]]) -> CommandResult:
-    return (await results)[0]
 
 
 async def _in_thread(call: Callable[[], Any]) -> Any:

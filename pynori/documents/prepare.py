@@ -287,7 +287,7 @@ class Preparer:
             request.clear()
             await self._prepare(request, PreparedView())
             batch = await gil.run(request.is_large, partial(batch_of, [request]))
-            await database.validate(batch)
+            await database.admission.validate(batch)
             return batch
         finally:
             database.locks.release(lock)

@@ -108,10 +108,10 @@ class Uploads:
                 await asyncio.to_thread(database.checkpoint)  # changed pages stay in memory until one
 
     async def _spool(self) -> None:
-        if reason := self._contents.database.growth_refused:
+        if reason := self._contents.database.admission.growth_refused:
             raise DiskFull(reason)
         if not self._are_accepted:
-            self._contents.database.check_size()
+            self._contents.database.admission.check_size()
         if self._file is None:
             self._file = self._contents.database.temporary_file(limits.UPLOAD_STEP_SIZE_BYTES)
         data, self._waiting = self._waiting, bytearray()

@@ -101,7 +101,7 @@ class CatalogImport:
                 with self._writes.item("DatabaseRecord", f"'{name}' of the record"):
                     on_loop(partial(self._target.put_record_part, name, value))
         for name, definition in self._static.items():
-            self._writes.database.check_size()
+            self._writes.database.admission.check_size()
             with self._writes.item("Indexes", f"index '{name}'"):
                 wanted = without_analyzers(definition) if options.remove_analyzers else definition
                 on_loop(partial(indexes.put, wanted, scripts_only=not options.is_admin, source="import"))

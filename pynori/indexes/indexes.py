@@ -217,11 +217,11 @@ class Indexes:
 
     def _check_size(self, definitions: list[IndexDefinition]) -> None:
         """Raises: DiskFull when a full database would build one. Applications deploy equal ones at each start."""
-        if self._database.size_refused:
+        if self._database.admission.size_refused:
             known = self._record.wanted()
             for each in definitions:
                 if (before := known.get(each.name.lower())) is None or not _same_content(before, each):
-                    self._database.check_size()
+                    self._database.admission.check_size()
 
     def _check_room(self, names: list[str]) -> None:
         """Called before indexes are defined; a server refuses those for which it has no room."""

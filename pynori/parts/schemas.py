@@ -136,7 +136,7 @@ class DatabaseSchemas(Part):
     def follow(self, record: Record) -> None:
         if record.get(FIELD) != self._stored:
             schemas, self._failures = enabled_schemas(record.get(FIELD))
-            self._database.enforce_schemas(schemas)
+            self._database.admission.enforce_schemas(schemas)
             self._stored = record.get(FIELD)
             self._collections = list(schemas)
         self._write_marks()

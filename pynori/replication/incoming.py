@@ -121,7 +121,7 @@ class IncomingLink:
     def _check_size(self) -> None:
         """Another database waits at this one's limit. Another instance must not: its deletions would wait too."""
         if self._is_external and "successor" not in self.hello:
-            self._database.check_size()
+            self._database.admission.check_size()
 
     @asynccontextmanager
     async def _room_for(self, size_bytes: int) -> AsyncIterator[None]:

@@ -241,7 +241,7 @@ class ShardInstance:
 
     async def _write(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
         if not skips_validation:
-            await self._database.validate(batch)
+            await self._database.admission.validate(batch)
         return await self.shards.retrying(partial(self._route, batch, is_accepted))
 
     async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:

@@ -20,7 +20,7 @@ def test_a_full_instance_takes_what_another_has_accepted(tmp_path: Path) -> None
         full = second.server.databases.find("db").database
         roomy, refusing = (Api(each.server, each.listener) for each in (first, second))
         await roomy.json("PUT", "/databases/db/docs?id=large", {"Lines": ["x" * 100_000] * 50}, 201)
-        await until(lambda: full.size_refused is not None, 30)
+        await until(lambda: full.admission.size_refused is not None, 30)
         await refusing.json("PUT", "/databases/db/docs?id=own", {}, DiskFull.status)
         await roomy.json("PUT", "/databases/db/attachments?id=large&name=x", bytes(3_000_000), 201)
         batch = {"Commands": [{"Type": "PUT", "Id": "agreed", "Document": {}}], "TransactionMode": "ClusterWide"}

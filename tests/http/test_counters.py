@@ -213,7 +213,7 @@ def test_a_full_disk_refuses_no_read_and_no_deletion(posts) -> None:
     """Reading and deleting a counter need no disk space."""
 
     async def steps(api: Any) -> None:
-        api.server.databases.find("db").database.growth_refused = "the disk is full"
+        api.server.databases.find("db").database.admission.growth_refused = "the disk is full"
         assert totals((await change(api, "a", ("Get", "likes"), ("Delete", "likes")))["Counters"]) == [5]
         assert await values(api, "a") == {}
 

@@ -42,7 +42,7 @@ def test_what_is_due_expires(run, open_api, monkeypatch) -> None:
             await put(api, "prolonged", "@expires", "2030-01-02")
             for id, moment in enumerate(DUE + NOT_DUE):
                 await put(api, id, "@expires", moment)
-            database.growth_refused = "the disk is full"
+            database.admission.growth_refused = "the disk is full"
             assert [await Sweeper(database, EXPIRATION).sweep(NOON, 3) for _ in range(3)] == [3, 2, 0]
             assert [each for id, each in enumerate(DUE + NOT_DUE) if database.get(str(id))] == NOT_DUE
             assert await Sweeper(database, EXPIRATION).sweep(NOON + timedelta(days=1), 100) == 4

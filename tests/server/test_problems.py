@@ -281,10 +281,10 @@ def test_a_cluster_wide_transaction_waits_for_space(with_server: Any) -> None:
         await server.databases.create({"DatabaseName": "db"}, 1)
         opened = server.databases.find("db")
         await server.state.transactions.propose("db", [], [{"id": "d", "guard": 0, "document": "{}"}], True)
-        opened.database.growth_refused = "the disk is full"
+        opened.database.admission.growth_refused = "the disk is full"
         await opened.transactions.catch_up_at_start()
         assert "the disk is full" in told(server)["cluster-transactions"]["text"]
-        opened.database.growth_refused = None
+        opened.database.admission.growth_refused = None
         await until(lambda: opened.database.get("d") and not told(server))
 
     with_server(steps, True)

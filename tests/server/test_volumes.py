@@ -32,10 +32,11 @@ def test_one_full_volume(with_server: WithServer, monkeypatch: pytest.MonkeyPatc
         small, large = (server.databases.find(name).database for name in ("small", "large"))
         assert small.directory is not None
         await watch.look()
-        assert small.growth_refused is None, "it lies on the same disk as the others"
+        assert small.admission.growth_refused is None, "it lies on the same disk as the others"
         watch._devices[small.directory] = -1
         await watch.look()
-        assert "small has 1 bytes free" in str(small.growth_refused) and large.growth_refused is None
+        assert "small has 1 bytes free" in str(small.admission.growth_refused)
+        assert large.admission.growth_refused is None
         with pytest.raises(PynoriError, match="small has 1 bytes free"):
             await small.put("users/1", b"{}")
         await large.put("users/1", b"{}")

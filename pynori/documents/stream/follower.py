@@ -98,7 +98,7 @@ class StoredFollower(Follower):
         """writes: the results of the batch, committed together with the position. Raises: PynoriError."""
         database, etag, writes = self._database, self._read_etag, writes or Batch()
         # A full disk refuses a position. The work goes on without it, for it may be what frees space.
-        if (len(writes) or etag - self._stored_etag > self._lag_max) and not database.growth_refused:
+        if (len(writes) or etag - self._stored_etag > self._lag_max) and not database.admission.growth_refused:
             writes.set_position(self.name, etag)
             await database.submit_accepted(writes)
             self._stored_etag = etag

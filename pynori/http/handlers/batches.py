@@ -142,18 +142,12 @@ class _Saving:
     def _write_native(self, save: Save, receipt: Receipt | None) -> Reply:
         recover = None
         if save.has_patches:
-            if not self._may_writer_patch(save):
+            if not self._database.admission.admits_native_patches(save.batch):
                 return self.write_parsed(self.parse(), receipt)
             recover = partial(self._write_declined, receipt)
         waits = Waits.of(self._request) if self._request.query_text and _names_waits(self._request) else None
         submitted = self._submit(plan_save(save, receipt), recover)
         return submitted if waits is None else _finish(submitted, waits)
-
-    def _may_writer_patch(self, save: Save) -> bool:
-        database = self._database
-        if database.growth_refused or database.size_refused:  # a patch that changes nothing still passes
-            return False
-        return not database.patches_under_schema(save.batch)
 
     async def _write_when_fetched(self, save: Save, receipt: Receipt | None) -> Answer:
         """Fetch the patched documents first. The writer would read them one by one, while all other writes wait."""

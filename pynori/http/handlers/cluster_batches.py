@@ -54,9 +54,9 @@ async def admit(request: Request, commands: Sequence[AnyCommand]) -> Proposal:
     opened = request.open_database()
     adds, names, beside = await gil.run(is_long_request(request), partial(survey, commands))
     if adds and (opened.shard.instance is None or any(isinstance(command, PutValue) for command in commands)):
-        opened.database.check_size()
+        opened.database.admission.check_size()
     proposal = await make_proposal(request, commands, names, beside)
-    await opened.database.validate(proposal.trial)
+    await opened.database.admission.validate(proposal.trial)
     if proposal.documents and opened.shard.instance is not None:
         await check_room(opened.shard.instance.shards, proposal.documents)
     return proposal
@@ -139,10 +139,10 @@ async def check_room(shards: Shards, documents: list[dict[str, Any]]) -> None:
 
 
 def serve_room(opened: OpenDatabase, grows: bool) -> None:
-    if (reason := opened.database.growth_refused) is not None:
+    if (reason := opened.database.admission.growth_refused) is not None:
         raise DiskFull(reason)
     if grows:
-        opened.database.check_size()
+        opened.database.admission.check_size()
 
 
 async def _own_results(

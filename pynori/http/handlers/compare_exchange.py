@@ -78,7 +78,7 @@ def listed(database: Database, read: Callable[[int, int, str], list[bytes]], ski
 
 async def put(request: Request) -> Response:
     """Write a compare-exchange value if its index is still `index`; 0 means that there is none."""
-    request.open_database().database.check_size()
+    request.open_database().database.admission.check_size()
     text, expires = value_of(request.body)
     outcome = await request.server.state.compare_exchange.put(
         request.database_name, request.required("key"), request.number("index", 0), text, expires,

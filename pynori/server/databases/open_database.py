@@ -176,10 +176,11 @@ class OpenDatabase:
         if self.is_retired and self._last_write is None and self.shard.is_settled:
             with contextlib.suppress(PynoriError):  # a database that has failed writes nothing
                 self._last_write = self.database.finish_writes()
-                self.database.refuse_writes(f"database '{self.name}' is being removed from node {self._state.node_tag}")
+                reason = f"database '{self.name}' is being removed from node {self._state.node_tag}"
+                self.database.admission.refuse_writes(reason)
         elif not self.is_retired and self._last_write is not None:
             self._last_write = None
-            self.database.accept_writes()
+            self.database.admission.accept_writes()
 
     @property
     def has_final_vector(self) -> bool:

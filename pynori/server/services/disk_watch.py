@@ -92,9 +92,10 @@ class DiskWatch(Service):
         if self.last is not None and database.directory is not None:
             with contextlib.suppress(OSError):
                 if database.directory.stat().st_dev == self._device:
-                    database.growth_refused = _refusal(self._directory, self.last)
+                    database.admission.growth_refused = _refusal(self._directory, self.last)
                 else:
-                    database.growth_refused = _refusal(database.directory, self._measure_at(database.directory))
+                    space = self._measure_at(database.directory)
+                    database.admission.growth_refused = _refusal(database.directory, space)
 
     def measure(self) -> DiskSpace:
         """The free space of the data directory's disk now."""
@@ -204,7 +205,7 @@ class DiskWatch(Service):
             if database in lost:
                 continue
             own = None if database.directory is None else apart.get(database.directory)
-            database.growth_refused = reason if own is None else _refusal(str(database.directory), own)
+            database.admission.growth_refused = reason if own is None else _refusal(str(database.directory), own)
         if space.refuses == self._refusing:
             return
         self._refusing = space.refuses

@@ -186,7 +186,7 @@ class FileWatch(Service):
                 if writer in gone and self._is_in_use(opened) and not writer.has_vanished:
                     writer.has_vanished = True
                     opened.files_lost = _vanish_text(writer)
-                    opened.database.refuse_writes(opened.files_lost)
+                    opened.database.admission.refuse_writes(opened.files_lost)
                     log.error("disk", f"database {opened.name} refuses writes: {opened.files_lost}", db=opened.name)
             if self.shards is not None and not self.shards.files_lost:
                 await self._look_at_shards(self.shards)

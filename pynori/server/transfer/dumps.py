@@ -83,7 +83,7 @@ class _ClusterTarget(CatalogTarget):
             if json is None:
                 outcome = await values.delete(self._name, key, index)
             else:
-                self._database.check_size()
+                self._database.admission.check_size()
                 outcome = await values.put(self._name, key, index, *value_of(json.encode()))
             if outcome.successful:
                 return

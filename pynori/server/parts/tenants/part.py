@@ -97,12 +97,12 @@ class DatabaseLimits(Part):
         hints = {
             each: self._refusing(each) for each in self._refused_ms if self.limits[each] and self._has_refused(each)
         }
-        if (megabytes := self.limits[Limit.SIZE]) and not self._database.size_refused:
+        if (megabytes := self.limits[Limit.SIZE]) and not self._database.admission.size_refused:
             percent = 100 * self._size_bytes // (megabytes * MIB)
             if percent >= LIMIT_SIZE_WARN_PERCENT:
                 hints[Limit.SIZE] = f"it uses {percent} % of {Limit.SIZE} ({megabytes})"
         found = [Problem(f"limit/{limit}", text, severity=Severity.HINT) for limit, text in hints.items()]
-        return [Problem("quota", reason), *found] if (reason := self._database.size_refused) else found
+        return [Problem("quota", reason), *found] if (reason := self._database.admission.size_refused) else found
 
     def use(self) -> dict[Limit, float]:
         """In the unit of each limit."""
@@ -144,11 +144,11 @@ class DatabaseLimits(Part):
                 f"({megabytes}). Reads and deletions continue. Delete documents or indexes, or ask an operator to "
                 "raise the limit."
             )
-        if reason and not self._database.size_refused:
+        if reason and not self._database.admission.size_refused:
             log.warn("limits", reason, db=self.name)
-        elif self._database.size_refused and not reason:
+        elif self._database.admission.size_refused and not reason:
             log.info("limits", f"database {self.name} accepts documents again", db=self.name)
-        self._database.size_refused = reason
+        self._database.admission.size_refused = reason
 
     def _has_refused(self, limit: Limit) -> bool:
         return limit in self._refused_ms and self._clock.monotonic_ms() - self._refused_ms[limit] < LIMIT_HINT_MS

@@ -1,0 +1,279 @@
+"""Decides whether a write may go to the writer of a database now, has to wait, or is refused, and hands it over.
+
+A write is refused while the disk is full, the database is at its size limit or its files would not keep the write. It
+waits while one of its documents is locked or its validation takes long, and it goes to the other shards if they hold
+some of its documents. A write that waits may be overtaken by later ones.
+
+A write `is_accepted` if the cluster or another instance has stored it already. The size limit does not apply to it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Coroutine, Iterator, Mapping
+from contextlib import contextmanager, nullcontext
+from typing import Any, Protocol, TypeVar
+
+from pynori_core.base import EngineError
+from pynori_core.documents import Applied, Batch, CommandResult, StoredDocument
+from pynori_core.writer import Dispatcher, DocumentWriter, first_patched_id
+
+from pynori.documents.locks import Lock, Locks
+from pynori.documents.neighbours import Neighbours
+from pynori.documents.validation import Schemas
+from pynori.errors import DatabaseClosed, DiskFull, PynoriError, from_engine, with_our_errors
+from pynori.runtime.threadsafe.locking import OwningThread
+from pynori.schemas.child import SchemaChild
+from pynori.schemas.schema import Schema
+
+Result = TypeVar("Result")
+
+
+class AdmittingDatabase(Protocol):
+    """The part of a database that the admission of its writes uses."""
+
+    name: str
+    owner: OwningThread
+    locks: Locks
+    neighbours: Neighbours | None
+
+    def head(self, id: str) -> StoredDocument | None: ...
+
+
+class WriteAdmission:
+    """The way to the writer of one database. Belongs to its event loop, but any thread may call `check_writable`."""
+
+    def __init__(self, database: AdmittingDatabase, writer: DocumentWriter, dispatcher: Dispatcher) -> None:
+        self._database = database
+        self._writer = writer
+        self._dispatcher = dispatcher
+        self._loop = asyncio.get_running_loop()
+        self._growth_refused: str | None = writer.growth_refused
+        self._size_refused: str | None = None
+        self._writes_refused: str | None = None
+        self._schemas: Schemas | None = None
+        self._schema_child = SchemaChild()
+        self._waiting_batches: set[asyncio.Task[Any]] = set()  # of batches that wait for the validator or a lock
+        self._is_closing = False
+
+    def begin_closing(self) -> None:
+        """Raise DatabaseClosed for each later batch that would have to wait for the validator or a lock."""
+        self._is_closing = True
+
+    async def close(self) -> None:
+        """Finish the batches that wait, and end the validator."""
+        if self._waiting_batches:
+            await asyncio.wait(self._waiting_batches)
+        self._schema_child.close()
+
+    # ---- room
+
+    @property
+    def growth_refused(self) -> str | None:
+        """The reason why the disk is too full for new documents, or None. Deletes are never refused."""
+        return self._growth_refused
+
+    @growth_refused.setter
+    def growth_refused(self, reason: str | None) -> None:
+        self._growth_refused = reason
+        self._tell_refusal()
+
+    @property
+    def size_refused(self) -> str | None:
+        """The reason why the database has reached its own size limit, or None.
+
+        Unlike `growth_refused`, it does not stop writes that another instance or the cluster has accepted.
+        """
+        return self._size_refused
+
+    @size_refused.setter
+    def size_refused(self, reason: str | None) -> None:
+        self._size_refused = reason
+        self._tell_refusal()
+
+    def refuse_writes(self, reason: str) -> None:
+        """Raise DiskFull for every later write, deletes too: the files would not keep it. Reads go on."""
+        self.growth_refused = self._writes_refused = reason
+
+    def accept_writes(self) -> None:
+        """Undo `refuse_writes`."""
+        self.growth_refused = self._writes_refused = None
+
+    def check_writable(self) -> None:
+        """Raise DiskFull if all writes are refused."""
+        if self._writes_refused is not None:
+            raise DiskFull(self._writes_refused)
+
+    def check_size(self) -> None:
+        """Raise DiskFull if the database has reached its own size limit."""
+        if self._size_refused is not None:
+            raise DiskFull(self._size_refused)
+
+    def _tell_refusal(self) -> None:
+        self._writer.growth_refused = self._growth_refused or self._size_refused
+
+    @contextmanager
+    def _beyond_size_limit(self) -> Iterator[None]:
+        """Lift the database's size limit for one call that hands a batch to the writer."""
+        self.check_writable()
+        self._writer.growth_refused = self._growth_refused
+        try:
+            yield
+        finally:
+            self._tell_refusal()
+
+    # ---- schemas
+
+    @with_our_errors
+    def enforce_schemas(self, schemas: Mapping[str, Schema]) -> None:
+        """Refuse later puts that do not fit these schemas, which are given by the names of their collections."""
+        if schemas:
+            self._schemas = Schemas(schemas, self._schema_child)
+            self._writer.validate_with(self._schemas.validate, self._schemas.collections)
+        else:
+            self._schemas = None
+            self._writer.validate_with(None, None)
+
+    async def validate(self, batch: Batch) -> None:
+        """Raise SchemaViolation if a document of the batch does not fit its schema. Nothing is written."""
+        if self._schemas is None:
+            return
+        if self._schemas.is_quick(batch):
+            self._schemas.validate(batch)
+        else:
+            await self._schemas.validate_in_background(batch)
+
+    def admits_native_patches(self, batch: Batch) -> bool:
+        """Return whether the patches of a batch should go to the writer, instead of being prepared first.
+
+        Without room the writer would refuse even a patch that changes nothing, and under a schema it declines any.
+        """
+        if self._growth_refused or self._size_refused:
+            return False
+        if self._schemas is None or (id := first_patched_id(batch)) is None:
+            return True
+        try:
+            head = self._database.head(id)
+        except PynoriError:  # the writer declines it for that reason
+            return True
+        return head is None or not self._schemas.covers(head.collection)
+
+    # ---- batches
+
+    def submit(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> asyncio.Future[list[CommandResult]]:
+        """Write a batch as soon as nothing holds it back."""
+        self._database.owner.check()
+        self.check_writable()
+        if self._is_held_back(batch, is_accepted):
+            return self._submit_held_back(batch, is_accepted, skips_validation)
+        if self._schemas is not None and not skips_validation and not self._schemas.is_quick(batch):
+            return self._start_waiting(self._validate_and_submit(batch, is_accepted))
+        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        try:
+            self._writer.submit(batch, future, self._dispatcher, False, skips_validation)
+        except EngineError as error:
+            raise from_engine(error) from error
+        return future
+
+    def submit_accepted(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
+        """Submit a batch even if the database has reached its size limit."""
+        with self._beyond_size_limit():
+            return self.submit(batch, is_accepted=True, skips_validation=False)
+
+    def submit_here(self, batch: Batch, is_accepted: bool, timestamp: int) -> asyncio.Future[list[CommandResult]]:
+        """Hand a validated batch to the writer, past the locks and the fence of a shard."""
+        self.check_writable()
+        future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
+        try:
+            with self._beyond_size_limit() if is_accepted else nullcontext():
+                self._writer.submit(batch, future, self._dispatcher, False, True, timestamp)
+        except EngineError as error:
+            raise from_engine(error) from error
+        return future
+
+    def _is_held_back(self, batch: Batch, is_accepted: bool) -> bool:
+        database = self._database
+        if database.neighbours is not None:
+            return not database.neighbours.lets_pass(batch, is_accepted)
+        return bool(database.locks) and database.locks.blocker_of(Lock(batch), is_accepted) is not None
+
+    def _submit_held_back(
+        self, batch: Batch, is_accepted: bool, skips_validation: bool = False
+    ) -> asyncio.Future[list[CommandResult]]:
+        if (neighbours := self._database.neighbours) is not None:
+            return neighbours.submit(batch, is_accepted, skips_validation)
+        return self._start_waiting(self._submit_when_free(batch, is_accepted, skips_validation))
+
+    async def _submit_when_free(self, batch: Batch, is_accepted: bool, skips_validation: bool) -> list[CommandResult]:
+        await self._database.locks.wait_until_free(Lock(batch), is_accepted=is_accepted)
+        return await self.submit(batch, is_accepted, skips_validation)
+
+    async def _validate_and_submit(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
+        schemas = None
+        while schemas is not self._schemas:  # they may change while the batch is being validated
+            schemas = self._schemas
+            await self.validate(batch)
+        return await self.submit(batch, is_accepted, skips_validation=True)
+
+    def _start_waiting(self, work: Coroutine[Any, Any, Result]) -> asyncio.Task[Result]:
+        name = self._database.name
+        if self._is_closing:
+            work.close()
+            raise DatabaseClosed(f"the database '{name}' is closed")
+        task = self._loop.create_task(work, name=f"waiting batch of {name}")
+        self._waiting_batches.add(task)
+        task.add_done_callback(self._waiting_batches.discard)
+        return task
+
+    # ---- batches of one command, whose futures get its result instead of a list
+
+    def submit_single(self, batch: Batch) -> asyncio.Future[CommandResult]:
+        """Write one put or delete as soon as nothing holds it back. Raises the engine's errors."""
+        self._database.owner.check()
+        if self._is_held_back(batch, False):
+            return self._loop.create_task(_only(self._submit_held_back(batch, False)))
+        if self._schemas is not None and not self._schemas.is_quick(batch):
+            return self._start_waiting(self._validate_and_submit_single(batch))
+        future: asyncio.Future[CommandResult] = self._loop.create_future()
+        self._writer.submit(batch, future, self._dispatcher, True)
+        return future
+
+    async def _validate_and_submit_single(self, batch: Batch) -> CommandResult:
+        return (await self._validate_and_submit(batch, False))[0]
+
+    def submit_resolution(self, batch: Batch) -> asyncio.Future[CommandResult]:
+        """Write the resolution of one conflict, which counts as accepted. Raises the engine's errors."""
+        self._database.owner.check()
+        if self._is_held_back(batch, True):
+            return self._loop.create_task(_only(self._submit_held_back(batch, True)))
+        future: asyncio.Future[CommandResult] = self._loop.create_future()
+        with self._beyond_size_limit():
+            self._writer.submit(batch, future, self._dispatcher, True)
+        return future
+
+    # ---- frames of other instances
+
+    def submit_frame(self, batch: Batch) -> asyncio.Future[Applied]:
+        """Write the items that another instance has sent, as soon as no batch over several shards locks them."""
+        self._database.owner.check()
+        if self._is_held_back(batch, True):
+            return self._loop.create_task(self._submit_frame_when_unlocked(batch))
+        return self._submit_frame_now(batch)
+
+    async def _submit_frame_when_unlocked(self, batch: Batch) -> Applied:
+        if (neighbours := self._database.neighbours) is not None:
+            await neighbours.wait_for_locks(batch, is_accepted=True)
+        return await self._submit_frame_now(batch)
+
+    def _submit_frame_now(self, batch: Batch) -> asyncio.Future[Applied]:
+        future: asyncio.Future[Applied] = self._loop.create_future()
+        try:
+            with self._beyond_size_limit():
+                self._writer.submit_frame(batch, future, self._dispatcher)
+        except EngineError as error:
+            raise from_engine(error) from error
+        return future
+
+
+async def _only(results: Awaitable[list[CommandResult]]) -> CommandResult:
+    return (await results)[0]
