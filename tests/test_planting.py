@@ -6,14 +6,16 @@ from tests.cluster import raft_mutants, swim_mutants
 from tests.keyvalue import mutants as keyvalue_mutants
 from tests.planting import ROOT, Mutant
 from tests.robustness.simulation import mutants
-from tests.system.keyvalue import mutants as kv_mutants
+from tests.sharding import mutants as coordinator_mutants
+from tests.system.keyvalue import mutants as service_mutants
 
 TABLES = {
     "raft": raft_mutants.MUTANTS,
     "swim": swim_mutants.MUTANTS,
     "nodes": mutants.MUTANTS,
-    "key-value": kv_mutants.MUTANTS,
-    "keyvalue": keyvalue_mutants.MUTANTS,
+    "keyvalue service": service_mutants.MUTANTS,
+    "keyvalue raft": keyvalue_mutants.MUTANTS,
+    "coordinator": coordinator_mutants.MUTANTS,
 }
 
 

@@ -156,6 +156,42 @@ def test_a_projection_is_of_a_version_that_matches(memory: pynori.Database, monk
     assert files.where(files.fields.name.endswith(".pdf")).select(files.fields.name) == [{"name": "c.pdf"}]
 
 
+@pytest.fixture
+def rival_write(monkeypatch: pytest.MonkeyPatch) -> list[Callable[[], object]]:
+    """A write that is put into this list happens once, right after a write by condition has loaded its matches."""
+    writes: list[Callable[[], object]] = []
+    load = Matching.load
+
+    def load_before_rival(self: Any, ids: Any) -> Any:
+        rows = load(self, ids)
+        if writes:
+            writes.pop()()
+        return rows
+
+    monkeypatch.setattr(Matching, "load", load_before_rival)
+    return writes
+
+
+def test_a_document_that_needed_no_update_gets_it_after_a_rival_write(db: pynori.Database, rival_write: Any) -> None:
+    tasks = db.collection("Tasks")
+    already_done, still_open = tasks.put_many([{"team": "a", "done": True}, {"team": "a", "done": False}])
+    rival_write.append(lambda: tasks.update(already_done, done=False))
+
+    assert tasks.where(tasks.fields.team == "a").update(done=True) == 2
+
+    assert not rival_write
+    assert (tasks[already_done]["done"], tasks[still_open]["done"]) == (True, True)
+
+
+def test_a_claim_that_changes_nothing_does_not_return_a_deleted_document(db: pynori.Database, rival_write: Any) -> None:
+    tasks = db.collection("Tasks")
+    key = tasks.put({"team": "a", "owner": "me"})
+    rival_write.append(lambda: tasks.delete(key))
+
+    assert tasks.where(tasks.fields.team == "a").claim(owner="me") is None
+    assert not rival_write
+
+
 READS: list[Callable[[Any, Any], Any]] = [
     lambda db, rows: rows["rows/1"]["n"],
     lambda db, rows: rows.get_many([1])[0]["n"],

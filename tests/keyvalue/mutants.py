@@ -6,25 +6,14 @@ A bug in Python takes a few seconds. One in the extension is built in a copy of 
 `--python` leaves those out. The names of tests/cluster/raft_mutants.py stand for the same bugs here.
 """
 
-import argparse
-import importlib
-import os
 import sys
-import tempfile
-from pathlib import Path
-
-import pytest
 
 from tests.cluster import raft_mutants
-from tests.planting import Mutant, plant
-from tests.robustness.mutants.builds import build
-from tests.robustness.mutants.watched import Outcome, Usage, run_watched
+from tests.planted_tests import run_table
+from tests.planting import Mutant
 
-ROOT = Path(__file__).resolve().parents[2]
-LIMIT = Usage(cpu_seconds=300, idle_seconds=300)
 RULES = "tests/keyvalue/test_raft_rules.py"
 STEADY_PATH = "tests/keyvalue/test_steady_path.py"
-PYTEST_OPTIONS = ["-x", "-q", "-p", "no:cacheprovider"]
 
 # The bugs of the core's table that cannot occur in the shards, and why.
 NOT_APPLICABLE = {
@@ -243,44 +232,5 @@ FILES = {
 MUTANTS = ELECTIONS | REPLICATION | READS | MEMBERSHIP | FILES
 
 
-def run_test(directory: Path, name: str) -> Outcome:
-    """Run the test of a bug in a process of its own. A bug in the extension is built in the directory."""
-    mutant = MUTANTS[name]
-    if not mutant.is_compiled:
-        return run_watched([sys.executable, "-m", "tests.keyvalue.mutants", "--here", name], ROOT, os.environ, LIMIT)
-    part = mutant.module.removeprefix("pynori_core.").replace(".", "/")
-    build(directory, {part: mutant.source()}, "-O0")
-    environment = {**os.environ, "PYTHONPATH": f"{directory}{os.pathsep}{ROOT}"}
-    return run_watched([sys.executable, "-m", "pytest", *PYTEST_OPTIONS, mutant.test], ROOT, environment, LIMIT)
-
-
-def main() -> int:
-    """Return 1 unless the test of each chosen bug has failed."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--python", action="store_true", help="only the bugs that need no build")
-    parser.add_argument("--here", action="store_true", help="plant one bug in this process, and exit as pytest does")
-    parser.add_argument("names", nargs="*")
-    arguments = parser.parse_args()
-    if arguments.here:
-        mutant = MUTANTS[arguments.names[0]]
-        plant(mutant)
-        importlib.import_module(mutant.module)  # before pytest, whose own finder would load the file as it is
-        return pytest.main([*PYTEST_OPTIONS, mutant.test])
-    names = [name for name in arguments.names or MUTANTS if not (arguments.python and MUTANTS[name].is_compiled)]
-    survivors = 0
-    print("| planted bug | test | how it fails |\n| --- | --- | --- |")
-    with tempfile.TemporaryDirectory(prefix="pynori-mutants-") as directory:
-        for name in names:
-            outcome = run_test(Path(directory), name)
-            status = outcome.status
-            errors = [line[1:].strip() for line in outcome.output.split("\n") if line.startswith("E ")]
-            is_found = status == pytest.ExitCode.TESTS_FAILED and bool(errors)
-            survivors += not is_found
-            verdict = errors[0][:100].replace("|", "/") if is_found else f"**lives**, with the exit status {status}"
-            print(f"| {name} | {MUTANTS[name].test.partition('::')[2]} | {verdict} |", flush=True)
-    print(f"\n{len(names) - survivors} of {len(names)} found")
-    return int(survivors > 0)
-
-
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(run_table("tests.keyvalue.mutants", MUTANTS, __doc__))

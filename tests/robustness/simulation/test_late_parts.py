@@ -7,23 +7,14 @@ import pytest
 
 from pynori.sharding.commit import Coordinator
 from tests.robustness.simulation.requests import SimulatedDb, advance_until, simulated_cluster
-from tests.robustness.simulation.test_standby import before_the_decision, create, remove
-from tests.sharding.databases import Refused, put
+from tests.robustness.simulation.sharded_batches import create, remove, save_while_node_c_fails
+from tests.sharding.databases import Refused
 
 
 @pytest.fixture
 def cluster(tmp_path):
     with simulated_cluster(tmp_path, 3) as simulated:
         yield simulated
-
-
-def save_while_node_c_fails(cluster, ids):
-    """Node B coordinates the batch."""
-    with (
-        before_the_decision(lambda: cluster.time.after(0.0, lambda: cluster.nodes[2].crash(lost_power=False))),
-        pytest.raises(Refused, match="the batch is stored"),
-    ):
-        SimulatedDb(cluster, 1).save(*(put(id, {}) for id in ids))
 
 
 def timestamp_once_written(cluster, db, id):

@@ -10,8 +10,8 @@ from pynori.runtime.reporting import log
 from pynori.sharding.departures import Departures
 from pynori.sharding.resharding import Resharding
 from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
+from tests.robustness.simulation.sharded_batches import create
 from tests.robustness.simulation.test_catch_up import slow_links
-from tests.robustness.simulation.test_standby import create
 
 
 @pytest.fixture

@@ -2,16 +2,15 @@
 
 import asyncio
 import itertools
-from contextlib import contextmanager
 from unittest import mock
 
 import pytest
 
 from pynori.replication.outgoing import OutgoingLink
 from pynori.sharding import held_parts
-from pynori.sharding.commit import Coordinator
 from pynori.sharding.resharding import NEARLY_CURRENT_ETAGS, Resharding
-from tests.robustness.simulation.requests import NAME, SimulatedDb, advance_until, simulated_cluster
+from tests.robustness.simulation.requests import NAME, advance_until, simulated_cluster
+from tests.robustness.simulation.sharded_batches import before_the_decision, create, remove
 from tests.sharding.databases import Refused, put
 
 
@@ -19,17 +18,6 @@ from tests.sharding.databases import Refused, put
 def cluster(tmp_path):
     with simulated_cluster(tmp_path, 3) as simulated:
         yield simulated
-
-
-def create(cluster, *members):
-    """Create a database whose shards are on these nodes, and return it with the id of a document in each shard."""
-    db = SimulatedDb(cluster, 0)
-    shards = {str(number): {"Members": list(tags)} for number, tags in enumerate(members)}
-    db.ask("PUT", "/admin/databases", {"DatabaseName": NAME, "Sharding": {"Shards": shards}}, name=NAME)
-    cluster.wait(2)
-    shard_map = cluster.leader.state.sharded.get(NAME)
-    ids = (f"things/{number}" for number in itertools.count())
-    return db, [next(id for id in ids if shard_map.shard_of(id) is shard) for shard in shard_map.shards]
 
 
 def increment(id):
@@ -52,18 +40,6 @@ def is_in_a_new_shard(cluster, id):
     return any(head.id == id for opened in filter(None, instances) for head in opened.database.heads_since(0, 100))
 
 
-@contextmanager
-def before_the_decision(fault):
-    plain = Coordinator._decide
-
-    def decide(*arguments):
-        fault()
-        return plain(*arguments)
-
-    with mock.patch.object(Coordinator, "_decide", decide):
-        yield
-
-
 def holding_back_siblings(read):
     """Return a replacement for the `read` of links, with which those between the instances of a group lag."""
 
@@ -73,11 +49,6 @@ def holding_back_siblings(read):
         await read(link, *arguments)
 
     return read_late
-
-
-def remove(cluster, db, tag):
-    advance_until(cluster, lambda: any(node.server and node.server.state.driver.is_leader for node in cluster.nodes))
-    db.ask("DELETE", "/admin/cluster/node", nodeTag=tag, force="true")
 
 
 def test_the_part_of_a_lost_primary_is_locked_and_then_written_by_a_standby_that_has_restarted(cluster):
