@@ -76,8 +76,8 @@ def detach(directory: Path, yes: bool, dry_run: bool) -> None:
     It gets new ids, forgets the other nodes, and has all its backup, replication, ETL and CDC tasks disabled. The
     cluster of the original is not contacted, and does not change.
     """
+    from pynori.cluster.recovery.folder_marks import mark_as_detached
     from pynori.cluster.state.detaching import plan_detachment
-    from pynori.cluster.state.folder_marks import mark_as_detached
     from pynori.runtime.system.rand import SystemRand
 
     writes = yes and not dry_run

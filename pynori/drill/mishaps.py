@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 from pynori.client.http import HttpClient, RequestFailed
-from pynori.cluster.state.folder_marks import RECORD
+from pynori.cluster.recovery.folder_marks import RECORD
 from pynori.drill.nodes import FAILURES, WAIT_S, Nodes
 from pynori.errors import OperationFailed
 

@@ -14,6 +14,7 @@ from pynori_core.base import DiskError, EngineError, Poisoned, UnknownOutcome
 from pynori_core.shards import IS_EAGER, IS_LOW, IS_STALLED, IS_UNFIT, Call, Follower, Group, Peer
 
 from pynori import limits
+from pynori.cluster.consensus.vote_guard import Cause
 from pynori.errors import Overloaded, Unavailable, from_engine
 from pynori.keyvalue import messages
 from pynori.keyvalue.callbacks import Callbacks
@@ -69,8 +70,8 @@ class Control(Callbacks):
         self._syncing_s = self._stalled_s = 0.0  # for how long the running sync, and the present stall, have lasted
         self._health: dict[int, tuple[bool, bool]] = {}  # by raft id: whether it is healthy, and whether it is low
         node.disk.listen(self._synced)
-        if self.recovery.is_stored:
-            self.recovery.begin(None)
+        if self.recovery.cause is Cause.OLD_FILES:
+            self.recovery.guard_old_files()
         for shard in range(len(self._engine.groups)):
             self.moves.look(shard)
         self._read_wall()
@@ -277,9 +278,9 @@ class Control(Callbacks):
             case messages.PartTaken():
                 self.snapshots.take_receipt(message)
             case messages.Lost():
-                if not self.recovery.is_stored:
+                if self.recovery.cause is not Cause.OLD_FILES:
                     log.warn("shards", f"shard {shard} lacks entries that it has acknowledged: the files are old")
-                    self.recovery.begin(None)
+                    self.recovery.guard_old_files()
             case messages.AskLogs():
                 self.recovery.tell_logs(peer, message)
             case messages.Logs():

@@ -147,13 +147,17 @@ class Host:
         """Have errors call the nodes by these names, instead of their raft ids."""
         self._node.name_of = name_of
 
-    def doubt(self, wait_ms: float | None) -> None:
-        """Start the recovery guards, because the files may be an old copy.
+    def guard_until_caught_up(self) -> None:
+        """Start the recovery guards, because the files are old. The placement must be current: it says whom to ask."""
+        self._control.recovery.guard_old_files()
+        self._control.flags_changed()
 
-        After `wait_ms` the files are trusted anyway; None means that they are certainly old. The placement must be
-        current, since it says whom to ask.
+    def guard_for(self, wait_ms: float) -> None:
+        """Start the recovery guards, because the machine has rebooted. After `wait_ms` the files are trusted anyway.
+
+        The placement must be current: it says whom to ask.
         """
-        self._control.recovery.begin(wait_ms)
+        self._control.recovery.guard_after_reboot(wait_ms)
         self._control.flags_changed()
 
     def waits_for_files(self) -> bool:

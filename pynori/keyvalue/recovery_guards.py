@@ -18,12 +18,12 @@ the files are back or an operator lifts the guards. The shard then continues fro
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 
 from pynori_core.shards import Group, Peer
 
-from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS, Floor, VoteGuard
+from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS, Cause, VoteGuard
 from pynori.cluster.model.keyvalue_terms import term_after
 from pynori.errors import PynoriError
 from pynori.keyvalue.log_view import LogView
@@ -45,7 +45,8 @@ class RecoveryGuards:
         self._replicas = replicas
         self._roles = roles
         self.guards: dict[int, VoteGuard] = {}
-        self.is_stored = node.disk.get(NODE_STORE, RECOVERY_KEY) is not None
+        # Why the shards are guarded; NONE once the last guard has ended. Only OLD_FILES is stored.
+        self.cause = Cause.NONE if node.disk.get(NODE_STORE, RECOVERY_KEY) is None else Cause.OLD_FILES
         # The known term of each shard that was in use before this process began. For any other shard, an empty log
         # means that the replica is new, not that it was lost.
         self._earlier_shards = earlier_shards
@@ -54,30 +55,40 @@ class RecoveryGuards:
         self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not reported on
         self._named: set[int] = set()  # shards for which a peer's report lists this node as a member
 
-    def begin(self, wait_ms: float | None) -> None:
-        """Guard all shards. After `wait_ms` the files are trusted anyway; None means that they are certainly old."""
-        node = self._node
-        if self.guards and (self.is_stored or wait_ms is not None):
-            return  # already guarded; only the news that the files are certainly old starts the guards again
-        if wait_ms is None:
-            self.is_stored = True
-            node.disk.batch.put(NODE_STORE, RECOVERY_KEY, b"")
-            self._engine.after_sync(lambda: None)  # only to have the batch written and synced
-        self._question = node.new_number()
+    def guard_after_reboot(self, wait_ms: float) -> None:
+        """Guard all shards, and trust the files after `wait_ms` at the latest. Guards that are running stay."""
+        if self.guards:
+            return
+        self.cause = Cause.REBOOT
+        trust_files_at = self._node.loop.time() + wait_ms / 1_000
+        self._guard_all_shards(lambda guard: guard.begin_after_reboot(trust_files_at))
+
+    def guard_old_files(self) -> None:
+        """Store that the files are old, and guard all shards until they have caught up."""
+        if self.guards and self.cause is Cause.OLD_FILES:
+            return
+        self.cause = Cause.OLD_FILES
+        self._node.disk.batch.put(NODE_STORE, RECOVERY_KEY, b"")
+        self._engine.after_sync(lambda: None)  # only to have the batch written and synced
+        self._guard_all_shards(VoteGuard.begin_for_old_files)
+
+    def _guard_all_shards(self, begin: Callable[[VoteGuard], None]) -> None:
+        """Give each shard a new guard, silence it, and start a new round of questions."""
+        self._question = self._node.new_number()
         self._unheard = {}
         self._named = set()
         self._lost_at = {}
         for shard in range(len(self._engine.groups)):
             group = self._engine.group(shard)
-            guard = self.guards[shard] = VoteGuard(LogView(self._engine, group), math.inf)
-            guard.begin(math.inf if wait_ms is None else node.loop.time() + wait_ms / 1_000)
+            self.guards[shard] = VoteGuard(LogView(self._engine, group), math.inf)
+            begin(self.guards[shard])
             self._roles.silence(group)
         self.sweep()
 
     def at_risk(self) -> list[int]:
         """Return the shards in which this node has certainly forgotten entries, which no running node may have."""
         running = [peer.id for peer in self._node.others() if not peer.is_down]
-        forgotten = self.replicas_in_doubt() if self.is_stored else []
+        forgotten = self.replicas_in_doubt() if self.cause is Cause.OLD_FILES else []
         return [shard for shard in forgotten if not any(map(self.guards[shard].is_floor_held_by, running))]
 
     def end(self, now_s: int = 0) -> None:
@@ -90,11 +101,11 @@ class RecoveryGuards:
         for shard, guard in self.guards.items():
             if self._has_lost(shard):
                 was_silent = guard.is_silent
-                guard.look(node.id, self._members(shard), node.loop.time())
+                guard.advance(node.id, self._members(shard), node.loop.time())
                 if guard.floor is not None and any(map(guard.is_floor_held_by, running)):
                     if was_silent:  # the lost files may have had later terms than any running node knows of
                         known_term = max(guard.floor.term, self._known_term(shard))
-                        guard.floor = Floor(term_after(known_term, UNCONFIRMED_TERMS, now_s), guard.floor.log)
+                        guard.raise_floor_term(term_after(known_term, UNCONFIRMED_TERMS, now_s))
                     continue
             guard.end()
         self._advance(list(self.guards), now_s)
@@ -147,7 +158,7 @@ class RecoveryGuards:
 
     def _has_lost(self, shard: int) -> bool:
         """Return whether this node should have a replica of a shard that was in use, but has no log of it."""
-        is_guarded = self.is_stored and shard in self.guards and bool(self._own_replica_sets(shard))
+        is_guarded = self.cause is Cause.OLD_FILES and shard in self.guards and bool(self._own_replica_sets(shard))
         return is_guarded and not self._node.groups[shard].last and shard in self._earlier_shards
 
     def _known_term(self, shard: int) -> int:
@@ -226,7 +237,7 @@ class RecoveryGuards:
             guard.forget_removed(placement.nodes)
             is_held = holds_new_shards and shard not in self._earlier_shards
             if not (is_held or self.has_lost_majority(shard)):
-                guard.look(node.id, self._members(shard), now)
+                guard.advance(node.id, self._members(shard), now)
             was_silent = group.is_silent
             if was_silent and not guard.is_silent:
                 self._roles.end_silence(group, self._forgotten_term(group, guard, now_s))
@@ -236,10 +247,15 @@ class RecoveryGuards:
                 del self.guards[shard]
             if was_silent and not group.is_silent and group.term:
                 self._rejoin(group)
-        if self.is_stored and not self.guards:
-            self.is_stored = False
-            node.disk.batch.delete(NODE_STORE, RECOVERY_KEY)
+        if not self.guards:
+            self._finish()
+
+    def _finish(self) -> None:
+        """Forget the cause, since no shard is guarded any more."""
+        if self.cause is Cause.OLD_FILES:
+            self._node.disk.batch.delete(NODE_STORE, RECOVERY_KEY)
             self._engine.touch(None)  # schedules the write of the batch
+        self.cause = Cause.NONE
 
     def _members(self, shard: int) -> frozenset[int]:
         """Return this node and those that have a replica of the shard, or should have one."""

@@ -16,6 +16,7 @@ from pynori_core.base import EngineError
 
 import pynori
 from pynori import limits
+from pynori.cluster.recovery.claims import Claim
 from pynori.cluster.state import ClusterState, identity
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes
 from pynori.config import Settings
@@ -50,7 +51,6 @@ from pynori.server.security.audit import AuditLog
 from pynori.server.security.master_key import open_ring
 from pynori.server.services.addresses import Addresses
 from pynori.server.services.backups.scheduler import Backups
-from pynori.server.services.claims import Claim
 from pynori.server.services.cluster import ClusterService
 from pynori.server.services.databases import DatabaseService
 from pynori.server.services.disk_watch import DiskWatch
@@ -117,7 +117,7 @@ class Server:
         self.rand = rand
         self.data_directory = directory
         self.state = state
-        state.power_cut.is_trusted = settings.trust_power_cuts
+        state.recovery.power_cut.is_trusted = settings.trust_power_cuts
         self.tasks = Tasks()
         self.audit = _audit_log(settings, directory, clock, state.gossip.clock_watch.doubt)
         self.operations = Operations(clock, has_history=directory is not None and not directory.is_new)

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
-from pynori.cluster.state import folder_marks, high_water
-from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
-from pynori.cluster.state.high_water import HighWater
+from pynori.cluster.recovery import folder_marks, high_water
+from pynori.cluster.recovery.folder_marks import Origin, read_mark, write_mark
+from pynori.cluster.recovery.high_water import HighWater
 from pynori.documents.database import Database
 from pynori.errors import PynoriError
 from pynori.runtime.reporting.problems import Severity
@@ -41,7 +41,7 @@ def ids(node: Node, name: str = "db") -> set[str]:
 
 
 def told(node: Node) -> list[Severity]:
-    found = node.state.copy_problems() + node.server.databases.problems()
+    found = node.state.recovery.problems() + node.server.databases.problems()
     return [each.severity for each in found if each.key == "old-copy"]
 
 
@@ -142,9 +142,9 @@ def test_a_key_is_not_given_out_twice(tmp_path: Path) -> None:
         await cluster.stop(c)
         await start(cluster, c)  # the doubt outlasts a restart
         await asyncio.sleep(1.5)
-        assert not b.state.leader_tag and c.state.copy_problems()
+        assert not b.state.leader_tag and c.state.recovery.problems()
         await start(cluster, a)
-        await until(lambda: b.state.leader_tag and not c.state.copy_problems())
+        await until(lambda: b.state.leader_tag and not c.state.recovery.problems())
         assert not (await b.state.compare_exchange.put("db", "key", 0, b"2")).successful
 
     run(tmp_path, steps, **QUICK)

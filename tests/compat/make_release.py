@@ -23,7 +23,7 @@ from pynori.backup import names
 from pynori.backup.retention import mark_name
 from pynori.cluster.membership import gossip
 from pynori.cluster.membership.swim_types import Liveness, News, SwimKind, SwimMessage
-from pynori.cluster.state.folder_marks import write_mark
+from pynori.cluster.recovery.folder_marks import write_mark
 from pynori.documents import receipts
 from pynori.runtime.time.clock_watch import Reading
 from pynori.security.key_ring import KEYS, KeyRing

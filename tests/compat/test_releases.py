@@ -15,7 +15,7 @@ import pynori
 from pynori.backup.chains import restore_points
 from pynori.backup.destinations import Folder
 from pynori.cluster.membership import gossip
-from pynori.cluster.state.folder_marks import Origin, read_mark
+from pynori.cluster.recovery.folder_marks import Origin, read_mark
 from pynori.documents import receipts
 from pynori.security.key_ring import FILES, KEYS, SYSTEM_KEY, KeyRing
 from pynori.security.sodium import install_cipher

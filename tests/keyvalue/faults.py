@@ -126,7 +126,7 @@ class Run:
         if copy is None or self.is_any_in_doubt():
             self.cluster.start(node_id)
             return
-        self.cluster.start(node_id, copy).doubt(None)
+        self.cluster.start(node_id, copy).guard_until_caught_up()
         self.cluster.disks[node_id].write()
         self.cluster.disks[node_id].make_durable()
 

@@ -222,7 +222,7 @@ def test_an_old_copy_elects_nobody_who_lacks_its_writes() -> None:
     cluster.call(cluster.hosts[1].keys.put, b"k", b"new")
     cluster.kill(1)
     cluster.kill(2)
-    cluster.start(2, copy).doubt(None)
+    cluster.start(2, copy).guard_until_caught_up()
     cluster.run(1)
     cluster.kill(2)  # the doubt outlasts a restart
     cluster.start(2)
@@ -248,7 +248,7 @@ def test_the_leader_finds_out_an_old_copy_and_a_whole_cluster_starts_from_copies
     for node_id in copies:
         cluster.kill(node_id)
     for node_id, copy in copies.items():
-        cluster.start(node_id, copy).doubt(None)
+        cluster.start(node_id, copy).guard_until_caught_up()
     assert [each.value for _, each in cluster.call(cluster.hosts[1].keys.scan, b"").items] == [b"old"] * 50
 
 

@@ -33,7 +33,7 @@ from pynori.cluster.consensus.state_transfer import StateReceiver, StateSender
 from pynori.cluster.consensus.storage_orders import StorageOrders, stored_by
 from pynori.cluster.consensus.store import Changed, Loaded, Round, Store
 from pynori.cluster.consensus.transport import Transport
-from pynori.cluster.consensus.vote_guard import READ_CONTEXT, UNCONFIRMED_TERMS, VoteGuard
+from pynori.cluster.consensus.vote_guard import READ_CONTEXT, UNCONFIRMED_TERMS, Cause, VoteGuard
 from pynori.cluster.raft.describe import Level, Sentence
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.raft.node import RaftNode, Status
@@ -608,7 +608,7 @@ class Driver:
             self.is_forked = True
             return None  # the core would acknowledge it, since it takes whatever is committed to agree
         if message.kind == MessageKind.HEARTBEAT and message.term >= node.term:
-            message, has_lost = guard.checked(message, self.applied_index, self._loop.time())
+            message, has_lost = guard.check_heartbeat(message, self.applied_index, self._loop.time())
             if has_lost:
                 self._disown(message)
         if message.kind == MessageKind.READ_INDEX_RESPONSE and READ_CONTEXT in (e.data for e in message.entries):
@@ -628,8 +628,8 @@ class Driver:
 
         Only a new term makes the leader ask again what this node has.
         """
-        if not (self.guard.is_active and self.guard.is_certain):
-            self.guard.begin()
+        if self.guard.active_cause is not Cause.OLD_FILES:
+            self.guard.begin_for_old_files()
             self.on_guard_change()
         if not self.guard.is_silent:
             self.transport.send(
@@ -641,7 +641,7 @@ class Driver:
         guard, node = self.guard, self._node
         if not guard.is_active:
             return
-        has_ended = guard.look(self.node_id, node.membership.all_voters(), self._loop.time())
+        has_ended = guard.advance(self.node_id, node.membership.all_voters(), self._loop.time())
         if guard.floor is not None:
             # As a candidate of an earlier term it would vote for itself where it may have voted for another.
             self._skip_to_term(guard.floor.term)

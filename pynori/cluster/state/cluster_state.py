@@ -6,14 +6,11 @@ A new node is passive: it has no cluster. It founds one with itself as node A, o
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import math
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import Any, Generic, ParamSpec
 
-import msgspec
 from pynori_core.base import EngineError
 
 from pynori import limits
@@ -24,20 +21,17 @@ from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
 from pynori.cluster.membership.gossip import Gossip
 from pynori.cluster.model import database_topology, keyvalue, topology
 from pynori.cluster.raft.types import Membership
+from pynori.cluster.recovery.state_recovery import StateRecovery
 from pynori.cluster.state.certificates import Certificates
 from pynori.cluster.state.client_configuration import ClientConfiguration
 from pynori.cluster.state.compare_exchange import CompareExchange
 from pynori.cluster.state.database_records import DatabaseRecords
 from pynori.cluster.state.decisions import Decisions
 from pynori.cluster.state.definitions import Definitions
-from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
-from pynori.cluster.state.high_water import HighWater
 from pynori.cluster.state.identities import Identities
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.instance_files import InstanceFiles
 from pynori.cluster.state.naming import Naming
-from pynori.cluster.state.peer_notes import PeerNotes, read_notes, write_notes
-from pynori.cluster.state.power_cuts import PowerCut
 from pynori.cluster.state.questions import ask_while_connected
 from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.cluster.state.replica import FIRST_TAG, Replica
@@ -49,7 +43,6 @@ from pynori.errors import OperationFailed, OutcomeNotKnown
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import ClientTls, only_nodes
 from pynori.runtime.reporting import log
-from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.system.rand import Rand, guid
 from pynori.runtime.time.clock import Clock
@@ -82,20 +75,19 @@ class Listeners(Generic[P]):
                 log.error("cluster", f"a listener failed: {error}", error=error)
 
 
-class _Position(msgspec.Struct):
-    """The fields of another node's hello that the recovery guard reads."""
-
-    id: int
-    log: tuple[int, int, int]
-    voters: set[int]
-    rebooted: bool = False
-
-
 class ClusterState(Replica):
     """The state of the cluster on this node. Open with `open`; belongs to one event loop."""
 
     def __init__(
-        self, store: Store, loaded: Loaded, clock: Clock, rand: Rand, election_ms: int, probe_ms: int, operation_ms: int
+        self,
+        store: Store,
+        loaded: Loaded,
+        directory: Path | None,
+        clock: Clock,
+        rand: Rand,
+        election_ms: int,
+        probe_ms: int,
+        operation_ms: int,
     ) -> None:
         assert loaded.node is not None
         driver = Driver(store, loaded, loaded.node["id"], rand, election_ms, operation_ms)
@@ -130,14 +122,9 @@ class ClusterState(Replica):
         self._operation_ms = operation_ms
         self._tasks = Tasks()
         self._levels: dict[int, object] = {}  # the feature level that each other node last reported, by Raft id
-        self._directory: Path | None = None
-        self._notes = PeerNotes(driver.node_id)
+        self.recovery = StateRecovery(self, directory, self._tasks)
         self.disk_hangs = False  # whether the disk that holds this state hangs
         self.has_lost_files = False  # whether this state's files were lost while they were open
-        self.origin = Origin.SAME  # whether, at the start, the files had been copied or the machine rebooted
-        self.power_cut = PowerCut()
-        self._marking = asyncio.Lock()
-        self._high_water: HighWater | None = None  # the highest applied index, kept to detect a rollback
         self.was_removed = False  # it was removed from its cluster since its start, and has joined no other
         self.not_handed_over: list[str] = []  # the databases of several nodes that it still served at its removal
         self._removed_tag = ""  # the tag that this node had before it was removed
@@ -160,13 +147,8 @@ class ClusterState(Replica):
     ) -> ClusterState:  # fmt: skip
         """The state that `store` holds, whose folder is `directory`. The state closes the store."""
         loaded = await asyncio.get_running_loop().run_in_executor(None, _load, store, rand)
-        state = cls(store, loaded, clock, rand, election_ms, probe_ms, operation_ms)
-        state._directory = directory
-        if directory is not None:
-            state._notes = await asyncio.get_running_loop().run_in_executor(
-                None, read_notes, directory, state.driver.node_id
-            )
-        await state._read_mark()
+        state = cls(store, loaded, directory, clock, rand, election_ms, probe_ms, operation_ms)
+        await state.recovery.start()
         state._take_part()
         if state.driver.membership.members() == {state.driver.node_id}:
             await state.records.purge()
@@ -203,7 +185,7 @@ class ClusterState(Replica):
         self._node_listeners.add(listener)
 
     def _published(self, changed: Changed) -> None:
-        self._note_high_water()
+        self.recovery.note_applied_index()
         if topology.KEY in changed:
             self._name_peers()
             self.driver.transport.tell_removed(lambda node_id: topology.is_removed(self.topology, node_id))
@@ -223,13 +205,12 @@ class ClusterState(Replica):
         driver = self.driver
         driver.on_publish = self._published
         driver.on_leader = self._leader_changed
-        driver.on_guard_change = self._recovery_guard_changed
+        driver.on_guard_change = self.recovery.record_guard_change
         driver.transport.on_removed = self._handle_removal_notice
         driver.transport.on_move = self._node_listeners.call
         self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
-        if self._notes.node_id != driver.node_id:
-            self._notes = PeerNotes(driver.node_id)
-        self._notices.known_rivals = self._notes.rivals
+        self.recovery.peers.use_node_id(driver.node_id)
+        self._notices.known_rivals = self.recovery.peers.notes.rivals
         driver.transport.on_report = lambda payload: self.on_report(payload)
         driver.transport.tls = self.tls
         driver.transport.introduce(self._hello)
@@ -253,7 +234,7 @@ class ClusterState(Replica):
             "level": LEVEL,
             "log": self.driver.position,
             "voters": self._voters(),
-            "rebooted": self._has_just_rebooted(),
+            "rebooted": self.recovery.has_just_rebooted(),
         }
 
     @property
@@ -261,9 +242,6 @@ class ClusterState(Replica):
         """Whether this node knows of nothing that keeps it from storing entries and voting."""
         driver = self.driver
         return driver.failure is None and not (driver.is_forked or driver.guard.is_active or self.disk_hangs)
-
-    def _has_just_rebooted(self) -> bool:
-        return self.origin is Origin.REBOOTED and not self.driver.guard.is_certain and not self.driver.leaders.has_any
 
     def _voters(self) -> list[int]:
         return sorted(node["id"] for node in topology.nodes(self.topology).values() if node["role"] != topology.WATCHER)
@@ -328,131 +306,23 @@ class ClusterState(Replica):
             self._levels[node_id] = level = hello.get("level", 1)
             if isinstance(level, int):
                 self._note_level(node_id, level)
-        with contextlib.suppress(msgspec.ValidationError):  # earlier versions do not tell it
-            peer_position = msgspec.convert(hello, _Position)
-            if not topology.is_removed(self.topology, peer_position.id):
-                self.driver.guard.hear(peer_position.id, peer_position.log[0], peer_position.log[1:])
-                self.driver.guard.hear_voters(peer_position.id, peer_position.voters)
-                if peer_position.rebooted and self._has_just_rebooted():
-                    self._hear_of_reboot(peer_position.id)
+        self.recovery.hear_hello(hello)
         return channel
 
     def _note_level(self, node_id: int, level: int) -> None:
-        reported_levels = self._notes.levels | {node_id: level}
+        reported_levels = self.recovery.peers.notes.levels | {node_id: level}
         kept = {peer: reported_levels[peer] for peer in reported_levels if not topology.is_removed(self.topology, peer)}
-        self._note(msgspec.structs.replace(self._notes, levels=kept))
-
-    def _note(self, notes: PeerNotes) -> None:
-        if notes != self._notes:
-            self._notes = notes
-            self._tasks.start("notes about the other nodes", self._write_notes())
-
-    async def _write_notes(self) -> None:
-        async with self._marking:
-            if self._directory is not None:
-                try:
-                    await asyncio.get_running_loop().run_in_executor(None, write_notes, self._directory, self._notes)
-                except OSError as error:
-                    log.warn("cluster", f"what this node knows of the others cannot be stored: {error}")
+        self.recovery.peers.set_levels(kept)
 
     def were_all_upgraded(self, level: int = levels.LEVEL) -> bool:
         """Return whether each other node had a level when it last spoke, also before this start."""
         others = {node["id"] for node in topology.nodes(self.topology).values()} - {self.driver.node_id}
-        return all(max(self.used_level, self._notes.levels.get(node_id, 0)) >= level for node_id in others)
-
-    def _hear_of_reboot(self, node_id: int) -> None:
-        if not self.were_all_upgraded():
-            return  # an older node would not reveal a rollback when it returns
-        driver = self.driver
-        self.power_cut.hear(node_id, driver.node_id, driver.membership.voters, asyncio.get_running_loop().time())
-        driver.guard.until = min(driver.guard.until, self.power_cut.ends_doubt_at)
-
-    def power_cut_wait_ms(self) -> float:
-        """Return for how long a missing node is still waited for after a power cut; infinity if none is known."""
-        if self.driver.guard.is_certain or not self.away():
-            return math.inf
-        return max(0.0, self.power_cut.ends_doubt_at - asyncio.get_running_loop().time()) * 1_000
+        noted_levels = self.recovery.peers.notes.levels
+        return all(max(self.used_level, noted_levels.get(node_id, 0)) >= level for node_id in others)
 
     def accept_state(self, hello: dict[str, Any]) -> Channel:
         """Another node is about to send its whole state. Raises: Forbidden, Unavailable."""
         return self.driver.accept_state(hello)
-
-    # ------------------------------------------------------------ files that may be an old copy
-
-    async def _read_mark(self) -> None:
-        """Find out whether this node's files may be an old copy, and start the recovery guard if so."""
-        if self._directory is None:
-            return
-        loop = asyncio.get_running_loop()
-        self.origin = origin = (await loop.run_in_executor(None, read_mark, self._directory)).origin
-        self._high_water = HighWater(self._directory, str(self.driver.node_id))
-        if not self.driver.is_alone and (self._high_water.read() or 0) > self.driver.applied_index:
-            self.driver.guard.begin()
-            self._recovery_guard_changed()
-        elif origin is Origin.SAME or self.driver.is_alone:
-            await self._write_mark()
-        elif origin is Origin.REBOOTED:
-            self.driver.guard.begin(loop.time() + limits.REBOOT_VOTE_WAIT_MS / 1_000)
-        else:
-            self.driver.guard.begin()
-            log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
-
-    def _recovery_guard_changed(self) -> None:
-        guard = self.driver.guard
-        if guard.is_active:
-            log.warn(
-                "cluster", "this node's files were rolled back to an old copy; it does not vote until it catches up"
-            )
-        elif guard.floor is None:
-            log.warn(
-                "cluster", "this node votes again, although the others could not confirm that its files are recent"
-            )
-        else:
-            log.info("cluster", "this node has caught up with the cluster, and votes again")
-        self._tasks.start("mark of the cluster's state", self._write_mark())
-
-    async def _write_mark(self) -> None:
-        """Record in the folder whether the recovery guard is active, so that it outlasts a restart."""
-        async with self._marking:
-            if self._directory is not None:
-                write = partial(write_mark, self._directory, is_old=self.driver.guard.is_active)
-                await asyncio.get_running_loop().run_in_executor(None, write)
-                self._high_water = HighWater(self._directory, str(self.driver.node_id))
-                self._note_high_water()
-
-    def _note_high_water(self) -> None:
-        if self._high_water is not None and not self.driver.is_alone:
-            self._high_water.note(self.driver.applied_index)
-
-    def copy_problems(self) -> list[Problem]:
-        """What is wrong because this node's files are, or may be, an old copy."""
-        driver = self.driver
-        if asyncio.get_running_loop().time() - driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
-            text = "this node was started from an old copy of its files, made before the other nodes joined its cluster"
-            advice = "Export what was written to it, remove it from the cluster, and add it with an empty directory."
-            return [Problem("old-copy", text, advice)]
-        if driver.is_forked:
-            text = "the cluster has lost changes that this node has, because another node was rolled back to a copy"
-            advice = (
-                "Save the compare-exchange values and keys that you need. When `pynori database verify` finds its "
-                "documents on the other nodes, stop it and run: pynori cluster replace"
-            )
-            return [Problem("old-copy", text, advice, severity=Severity.CRITICAL)]
-        if not driver.guard.is_active:
-            return []
-        if not driver.guard.is_certain:
-            cause = "may have booted from a snapshot"
-        elif self.origin is Origin.COPIED:
-            cause = "runs on files that were moved or copied and may be old"
-        else:
-            cause = "was rolled back to a copy of its files"
-        return [
-            Problem(
-                "old-copy",
-                f"this node {cause}, and does not vote until it has caught up with a leader or with all other members",
-                "Start the other nodes. If one is lost for good, run: pynori cluster resume-voting",
-            )
-        ]
 
     # ------------------------------------------------------------ to another cluster
 
@@ -501,7 +371,7 @@ class ClusterState(Replica):
         now = asyncio.get_running_loop().time()
         if self._notices.believes(sender, live_leader, driver.membership.voters, reached, now):
             self._removed()
-        self._note(msgspec.structs.replace(self._notes, rivals=self._notices.known_rivals))
+        self.recovery.peers.set_rivals(self._notices.known_rivals)
 
     @property
     def has_run_on(self) -> bool:
@@ -571,7 +441,7 @@ class ClusterState(Replica):
             await loop.run_in_executor(None, self.store.begin, node, membership, index)
             before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
             self._change_listeners.call(before)  # at once, so that nobody looks up old keys in the empty tables
-            await self._write_mark()
+            await self.recovery.mark_folder()
         finally:
             self._is_moving = False
 
@@ -585,8 +455,8 @@ class ClusterState(Replica):
         loaded.tables = self.tables
         self._node, earlier = loaded.node, self.driver
         self.driver = Driver(self.store, loaded, self._node["id"], self._rand, self._election_ms, self._operation_ms)
-        if earlier.guard.is_active and earlier.node_id == self.driver.node_id:
-            self.driver.guard.begin(earlier.guard.until)
+        if earlier.node_id == self.driver.node_id:
+            self.driver.guard.take_over(earlier.guard)
         self._take_part()
         return before
 

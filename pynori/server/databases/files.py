@@ -15,8 +15,8 @@ from pynori_core.base import EngineError
 from pynori_core.documents import DocumentStore
 
 from pynori.cluster.model import change_vectors, sharding
+from pynori.cluster.recovery.folder_marks import Origin, read_mark
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.folder_marks import Origin, read_mark
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes

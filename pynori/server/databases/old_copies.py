@@ -4,7 +4,7 @@ The other instances are asked how far they have its id. It keeps the id if none 
 or the folder's mark and high-water mark show that these are the very files of the last run. In a new container, which
 has no high-water mark, one response is needed. Otherwise it gets a new id. After a reboot and in a new container the
 others are given time to come up, so that the restart of a whole cluster adds no ids to the change vectors. After a
-power cut (`cluster/state/power_cuts.py`) the responses of those that are up are enough, and the missing ones
+power cut (`cluster/recovery/power_cuts.py`) the responses of those that are up are enough, and the missing ones
 are checked when they return (`replication/forks.py`).
 `replication/PROTOCOL.md`, "Old copies", has what follows.
 
@@ -27,9 +27,9 @@ from pynori_core.base import EngineError
 
 from pynori import limits
 from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.recovery.folder_marks import DETACHED, FolderMark, Origin, read_mark, write_mark
+from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.folder_marks import DETACHED, FolderMark, Origin, read_mark, write_mark
-from pynori.cluster.state.high_water import HighWater
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DiskFull, PynoriError, Unavailable
 from pynori.indexes.folders import IndexFolders
@@ -227,7 +227,9 @@ class OldCopies:
 
     def _is_after_power_cut(self, silent: list[Destination]) -> bool:
         """Return whether a power cut has ended the last run, and all receivers that are up have responded."""
-        return not self._state.power_cut_wait_ms() and {receiver.name for receiver in silent} <= set(self._state.away())
+        return not self._state.recovery.power_cut_wait_ms() and {receiver.name for receiver in silent} <= set(
+            self._state.away()
+        )
 
     async def _etag_at(self, receiver: Destination, database: Database, record: Record) -> int | None:
         """How far a receiver has the instance's id; None: it does not respond."""

@@ -14,12 +14,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from pynori import limits
+from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import topology
 from pynori.cluster.model.keyvalue import held_by
+from pynori.cluster.recovery.folder_marks import Origin, read_mark, write_mark
+from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
-from pynori.cluster.state.high_water import HighWater
 from pynori.config import Settings
 from pynori.errors import PynoriError, Unavailable
 from pynori.keyvalue.disk import LsmDisk
@@ -221,10 +222,9 @@ class Hosting:
         if is_drained != self._is_drained:
             self._is_drained = is_drained
             self.host.hand_over(is_drained)
-        guard = state.driver.guard
-        is_rolled_back = guard.is_active and guard.is_certain
+        is_rolled_back = state.driver.guard.active_cause is Cause.OLD_FILES
         if is_rolled_back and not self._knows_rollback:
-            self.host.doubt(None)
+            self.host.guard_until_caught_up()
         self._knows_rollback = is_rolled_back
 
     def _identify(self) -> None:
@@ -248,12 +248,12 @@ class Hosting:
     def _doubt(self, origin: Origin) -> None:
         if origin is Origin.COPIED:
             log.warn("shards", "the files of the shards were copied or lost; each shard votes when it has caught up")
-            self.host.doubt(None)
+            self.host.guard_until_caught_up()
             self.host.engine.after_sync(self._doubt_stored)
         elif origin is Origin.REBOOTED:
             waited_ms = self._around.clock.monotonic_ms() - self._around.started_ms  # for the cluster's state
-            wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._around.state.power_cut_wait_ms())
-            self.host.doubt(max(0.0, wait_ms))  # also one that ends at once makes the shards skip terms
+            wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._around.state.recovery.power_cut_wait_ms())
+            self.host.guard_for(max(0.0, wait_ms))  # also one that ends at once makes the shards skip terms
 
     def resume_voting(self) -> None:
         """Lift the recovery guards of all shards."""

@@ -16,8 +16,10 @@ from prometheus_client.metrics_core import Metric
 from pynori_core.base import EngineError
 
 from pynori import limits
+from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import keyvalue, topology
+from pynori.cluster.recovery.claims import CLAIM_ADVICE, CLAIMED, Claim
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import Forbidden, OperationFailed, PynoriError, Unavailable
@@ -39,7 +41,6 @@ from pynori.server.keyvalue.table import ShardTable
 from pynori.server.keyvalue.transfers import transfer
 from pynori.server.keyvalue.upgrade import is_upgraded, upgrade
 from pynori.server.keyvalue.views import Views
-from pynori.server.services.claims import CLAIM_ADVICE, CLAIMED, Claim
 from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.seeds import Seeds
 
@@ -197,7 +198,7 @@ class KvService(Service):
         if self._seeds.is_settled:
             await self._state.found()
         if (directory := self._around.directory) is not None:
-            if self._is_behind and self._state.driver.guard.is_certain:
+            if self._is_behind and self._state.driver.guard.cause is Cause.OLD_FILES:
                 await asyncio.to_thread(note_old_copy, directory)
             self._has_former_files = await asyncio.to_thread(has_former_files, directory, self._state.driver.node_id)
         await self._keep_hosting()

@@ -15,8 +15,8 @@ from pynori.cluster.model import topology
 from pynori.cluster.model.database_topology import ALL_NODES, destinations, is_drained, paused, role
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.sharding import REPLACED, State, state_of
+from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.high_water import HighWater
 from pynori.cluster.state.replica import PASSIVE_TAG
 from pynori.documents.database import Database
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, Unavailable

@@ -9,8 +9,8 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.model import topology
+from pynori.cluster.recovery.folder_marks import Origin
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.folder_marks import Origin
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.nodes import SEED_OPERATION
 from pynori.cluster.state.questions import answer_with, ask_node, ask_while_connected
@@ -50,7 +50,7 @@ class Addresses(Service):
             return
         url, own_url = nodes[tag]["url"], own_url.rstrip("/")
         # The lock of the data directory has shown that no other process uses these very files.
-        is_in_place = state.origin is Origin.SAME and url == own_url
+        is_in_place = state.recovery.origin is Origin.SAME and url == own_url
         if not is_in_place and await self._has_this_node(url):
             raise CannotStart(
                 f"the data directory is a copy of that of node {tag}, which is running at {url}. {DETACH}"

@@ -11,6 +11,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import topology
+from pynori.cluster.recovery.claims import CLAIM_ADVICE, Claim
 from pynori.cluster.state import ClusterState
 from pynori.errors import Forbidden, PynoriError, lacks_space
 from pynori.runtime.net.channel import Channel
@@ -19,7 +20,6 @@ from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.reporting.problems import ALL_DATABASES, Problem, Severity
 from pynori.runtime.time.clock_watch import NOT_COMPARED, distance
 from pynori.server.base.service import Service
-from pynori.server.services.claims import CLAIM_ADVICE, Claim
 
 NO_MAJORITY = (
     "cluster: this node can reach no majority; documents are served, but databases, indexes, identities and "

@@ -68,7 +68,7 @@ class Supervision(Service):
                     log.warn("supervisor", f"a round of supervision failed: {error}")
 
     def problems(self) -> list[Problem]:
-        return self._state.copy_problems() + self._of_suspension()
+        return self._state.recovery.problems() + self._of_suspension()
 
     def _of_suspension(self) -> list[Problem]:
         """A suspension that is forgotten leaves the cluster without failover."""

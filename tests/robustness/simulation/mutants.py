@@ -126,7 +126,7 @@ MUTANTS = {
         "pynori.server.parts.replication", "        if not isinstance(purged, int) or", "        if True or",
     ),
     "an old copy votes": one(
-        "pynori.cluster.consensus.vote_guard", "if floor is None and not self.is_active:", "if True:",
+        "pynori.cluster.consensus.vote_guard", "if self.stage is Stage.OFF:", "if True:",
     ),
     "an old copy believes what a heartbeat commits": one(
         "pynori.cluster.consensus.vote_guard", "        if heartbeat.commit <= applied or", "        if True or",

@@ -527,9 +527,10 @@ def simulated_engine() -> Iterator[None]:
     """As long as this lasts, servers keep their environments on the disks of the world's nodes."""
     with (
         mock.patch("pynori.cluster.consensus.store.Env", _Environments),
-        mock.patch("pynori.cluster.state.folder_marks.boot_id", _boot_id),
-        mock.patch("pynori.cluster.state.folder_marks._identity", _files_identity),
-        mock.patch("pynori.cluster.state.cluster_state.HighWater", _HighWater),
+        mock.patch("pynori.cluster.recovery.folder_marks.boot_id", _boot_id),
+        mock.patch("pynori.cluster.recovery.folder_marks._fingerprint", _files_identity),
+        mock.patch("pynori.cluster.recovery.file_age.HighWater", _HighWater),
+        mock.patch("pynori.cluster.recovery.state_recovery.HighWater", _HighWater),
         mock.patch("pynori.server.databases.old_copies.HighWater", _HighWater),
         mock.patch("pynori.server.parts.replication.HighWater", _HighWater),
         mock.patch("pynori.documents.database.DocumentStore", _Stores),

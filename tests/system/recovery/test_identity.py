@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from pynori import limits
 from pynori.cli.main import cli
 from pynori.cluster.model import topology
-from pynori.cluster.state import folder_marks
+from pynori.cluster.recovery import folder_marks
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.removal_notices import RemovalNotices
 from pynori.errors import CannotStart

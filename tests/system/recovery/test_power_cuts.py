@@ -13,8 +13,9 @@ import pytest
 
 from pynori import limits
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
-from pynori.cluster.state import cluster_state, folder_marks
-from pynori.cluster.state.high_water import HighWater
+from pynori.cluster.recovery import folder_marks
+from pynori.cluster.recovery.high_water import HighWater
+from pynori.cluster.state import cluster_state
 from pynori.runtime.reporting.problems import Severity
 from pynori.server import health
 from pynori.server.databases import old_copies
@@ -95,7 +96,7 @@ def test_a_power_cut_is_not_trusted_while_the_missing_node_is_older(tmp_path, mo
         await asyncio.gather(a.start(), b.start())
         await until(lambda: a.state.driver.transport.calls_from(b.state.driver.node_id))
         await until(lambda: a.state.away() == ["C"] and a.server.databases.files.copies.checking)
-        assert a.state.power_cut_wait_ms() == math.inf and health.ready(a.server)[0] == 503
+        assert a.state.recovery.power_cut_wait_ms() == math.inf and health.ready(a.server)[0] == 503
         assert "decisions have stopped" in await command(a, "cluster", "status")
 
         await asyncio.gather(a.stop(), b.stop())

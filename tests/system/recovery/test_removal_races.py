@@ -9,7 +9,8 @@ from pynori import limits
 from pynori.cluster.consensus.store import Store
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.hand_over import CopyReport, Delete, LastCopy, Survey, Terms, Wait, next_step
-from pynori.cluster.state import peer_notes, roll_call
+from pynori.cluster.recovery import peer_notes
+from pynori.cluster.state import roll_call
 from pynori.errors import DiskFull, OperationFailed, OutcomeNotKnown
 from pynori.replication import forks
 from tests.cluster.cluster_of_nodes import make_leader, run

@@ -337,13 +337,13 @@ def test_a_removal_that_stands_still_is_a_problem_and_its_losses_are_named(tmp_p
         monkeypatch.setattr(replication_health, "HAND_OVER_EXPECTED_MS", 0)
         assert "hand-over/B" in keys_of_problems(a)
 
-        write_mark, looks = b.state._write_mark, []
+        write_mark, looks = b.state.recovery.mark_folder, []
 
         async def look_and_write_mark():
             looks.append(b.server.problems())
             await write_mark()
 
-        monkeypatch.setattr(b.state, "_write_mark", look_and_write_mark)
+        monkeypatch.setattr(b.state.recovery, "mark_folder", look_and_write_mark)
         monkeypatch.setattr(Removal, "preview", foresee_nothing)
         said = await command(a, "cluster", "remove", "B", "--force")
         assert "given up: the writes to db that only node B has" in said

@@ -1,0 +1,191 @@
+"""What the cluster's state does with the verdict on its files: it keeps the node from voting while they may be old.
+
+At the start, the verdict decides whether the recovery guard of Raft begins (`consensus/vote_guard.py`). While the node
+runs, this module passes the hellos of its peers to that guard, shortens the guard after a power cut, and leaves the
+evidence for the next start.
+
+Invariant: the folder is not marked as current while the guard is active. A restart therefore does not lift the guard.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.consensus.vote_guard import Cause, Stage
+from pynori.cluster.model import topology
+from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evidence
+from pynori.cluster.recovery.folder_marks import Origin, write_mark
+from pynori.cluster.recovery.high_water import HighWater
+from pynori.cluster.recovery.local_node import LocalNode
+from pynori.cluster.recovery.peer_notes import PeerNotebook
+from pynori.cluster.recovery.power_cuts import PowerCut
+from pynori.runtime.reporting import log
+from pynori.runtime.reporting.problems import Problem, Severity
+from pynori.runtime.scheduling.tasks import Tasks
+
+
+class _PeerHello(msgspec.Struct):
+    """The fields of another node's hello that recovery reads."""
+
+    id: int  # its raft id
+    log: tuple[int, int, int]  # its term, and the term and index of its last entry
+    voters: set[int]  # the raft ids of the nodes that vote or are to be promoted, as far as it knows
+    rebooted: bool = False  # its `has_just_rebooted`
+
+
+class StateRecovery:
+    """The recovery of the cluster's state on one node. Call `start` before the node speaks to any other."""
+
+    def __init__(self, node: LocalNode, folder: Path | None, tasks: Tasks) -> None:
+        """`folder` is None for a state in memory, which cannot be old."""
+        self._node = node
+        self._folder = folder
+        self._tasks = tasks
+        self._folder_lock = asyncio.Lock()  # held while the mark or the notes are written
+        self._high_water: HighWater | None = None  # of the applied index; None in memory
+        self._age = FileAge.CURRENT  # the verdict at the start
+        self.origin = Origin.SAME  # what the folder's mark said at the start
+        self.power_cut = PowerCut()
+        self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
+
+    # ------------------------------------------------------------ the verdict
+
+    async def start(self) -> None:
+        """Assess the files, and begin the recovery guard if they may be old."""
+        if self._folder is None:
+            return
+        await self.peers.load()
+        driver = self._node.driver
+        owner = str(driver.node_id)
+        evidence = await asyncio.to_thread(gather_evidence, self._folder, owner)
+        self._high_water = HighWater(self._folder, owner)
+        self._age = assess_files(evidence, driver.applied_index)
+        self.origin = evidence.mark.origin
+
+        if driver.is_alone or self._age in (FileAge.CURRENT, FileAge.UNWITNESSED):
+            await self.mark_folder()
+        elif self._age is FileAge.REBOOTED:
+            driver.guard.begin_after_reboot(_now() + limits.REBOOT_VOTE_WAIT_MS / 1_000)
+        elif evidence.proves_rollback(driver.applied_index):
+            # The high-water mark is about to be overwritten, so the folder's mark has to take over the proof.
+            driver.guard.begin_for_old_files()
+            self.record_guard_change()
+        else:
+            driver.guard.begin_for_old_files()
+            log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
+
+    # ------------------------------------------------------------ evidence for the next start
+
+    def record_guard_change(self) -> None:
+        """Log that the guard has found a rollback or has ended, and record that in the folder's mark."""
+        guard = self._node.driver.guard
+        if guard.is_active:
+            log.warn(
+                "cluster", "this node's files were rolled back to an old copy; it does not vote until it catches up"
+            )
+        elif guard.stage is Stage.CAUGHT_UP:
+            log.info("cluster", "this node has caught up with the cluster, and votes again")
+        else:
+            log.warn(
+                "cluster", "this node votes again, although the others could not confirm that its files are recent"
+            )
+        self._tasks.start("mark of the cluster's state", self.mark_folder())
+
+    async def mark_folder(self) -> None:
+        """Mark the folder as old while the guard is active, and as current otherwise."""
+        if self._folder is None:
+            return
+        async with self._folder_lock:
+            await asyncio.to_thread(write_mark, self._folder, is_old=self._node.driver.guard.is_active)
+            # A node that has joined or left a cluster has another raft id, and its log starts again.
+            self._high_water = HighWater(self._folder, str(self._node.driver.node_id))
+            self.note_applied_index()
+
+    def note_applied_index(self) -> None:
+        """Update the high-water mark. A node that is alone needs none, since it has promised nothing to others."""
+        driver = self._node.driver
+        if self._high_water is not None and not driver.is_alone:
+            self._high_water.note(driver.applied_index)
+
+    # ------------------------------------------------------------ the peers
+
+    def hear_hello(self, hello: dict[str, Any]) -> None:
+        """Tell the guard how far a peer's log reaches, and note whether the peer has rebooted too."""
+        try:
+            peer = msgspec.convert(hello, _PeerHello)
+        except msgspec.ValidationError:
+            return  # Earlier versions do not send these fields.
+        if topology.is_removed(self._node.topology, peer.id):
+            return
+        guard = self._node.driver.guard
+        term, last_term, last_index = peer.log
+        guard.hear(peer.id, term, (last_term, last_index))
+        guard.hear_voters(peer.id, peer.voters)
+        if peer.rebooted and self.has_just_rebooted():
+            self._note_common_reboot(peer.id)
+
+    def has_just_rebooted(self) -> bool:
+        """Return whether the machine has rebooted, nothing proves a rollback, and no leader has been seen since."""
+        driver = self._node.driver
+        if self._age is not FileAge.REBOOTED or driver.guard.cause is Cause.OLD_FILES:
+            return False
+        return not driver.leaders.has_any
+
+    def _note_common_reboot(self, peer_id: int) -> None:
+        if not self._node.were_all_upgraded():
+            return  # A missing node of an older version would not reveal a rollback when it returns.
+        driver = self._node.driver
+        self.power_cut.note_reboot(peer_id, driver.node_id, driver.membership.voters, _now())
+        driver.guard.shorten_wait(self.power_cut.trust_files_at)
+
+    def power_cut_wait_ms(self) -> float:
+        """Return how much longer the stores of this node wait for missing nodes after a power cut.
+
+        The result is infinite if that rule does not apply: no power cut is assumed, no node is missing, or the files
+        are known to be old.
+        """
+        if self._node.driver.guard.cause is Cause.OLD_FILES or not self._node.away():
+            return math.inf
+        return max(0.0, self.power_cut.trust_files_at - _now()) * 1_000
+
+    # ------------------------------------------------------------ for operators
+
+    def problems(self) -> list[Problem]:
+        """Return what is wrong because the files of this node, or of another one, are or may be an old copy."""
+        driver = self._node.driver
+        if _now() - driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
+            # A leader keeps calling, although this node takes itself to be the only member.
+            text = "this node was started from an old copy of its files, made before the other nodes joined its cluster"
+            advice = "Export what was written to it, remove it from the cluster, and add it with an empty directory."
+            return [Problem("old-copy", text, advice)]
+        if driver.is_forked:
+            text = "the cluster has lost changes that this node has, because another node was rolled back to a copy"
+            advice = (
+                "Save the compare-exchange values and keys that you need. When `pynori database verify` finds its "
+                "documents on the other nodes, stop it and run: pynori cluster replace"
+            )
+            return [Problem("old-copy", text, advice, severity=Severity.CRITICAL)]
+        if driver.guard.is_active:
+            effect = "does not vote until it has caught up with a leader or with all other members"
+            text = f"this node {self._describe_cause()}, and {effect}"
+            advice = "Start the other nodes. If one is lost for good, run: pynori cluster resume-voting"
+            return [Problem("old-copy", text, advice)]
+        return []
+
+    def _describe_cause(self) -> str:
+        if self._node.driver.guard.cause is Cause.REBOOT:
+            return "may have booted from a snapshot"
+        if self.origin is Origin.COPIED:
+            return "runs on files that were moved or copied and may be old"
+        return "was rolled back to a copy of its files"
+
+
+def _now() -> float:
+    """Return the time of the event loop, in seconds."""
+    return asyncio.get_running_loop().time()
