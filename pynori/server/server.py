@@ -38,11 +38,13 @@ from pynori.server.base.operations import Operations
 from pynori.server.base.service import Service
 from pynori.server.databases import copy_reports, keys
 from pynori.server.databases.databases import Databases
+from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.last_writes import send_last_writes
 from pynori.server.databases.loading import UnloadRules
 from pynori.server.keyvalue.supervision import ShardSupervision
 from pynori.server.monitor import relay
 from pynori.server.monitor.service import Monitor
+from pynori.server.parts.tenants.part import Tenants
 from pynori.server.parts.tenants.settings import default_limits
 from pynori.server.process.data_directory import AUDIT, SHARDS, DataDirectory
 from pynori.server.process.log_configuration import LogConfiguration
@@ -108,9 +110,16 @@ class Server:
     want_stop: Callable[[], None]  # asks whoever runs the server to stop it
 
     def __init__(
-        self, settings: Settings, clock: Clock, rand: Rand, directory: DataDirectory | None, state: ClusterState,
-        tls: NodeTls | None = None, ring: KeyRing | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        settings: Settings,
+        clock: Clock,
+        rand: Rand,
+        directory: DataDirectory | None,
+        state: ClusterState,
+        tls: NodeTls | None = None,
+        ring: KeyRing | None = None,
+        on_demand: bool = False,
+    ) -> None:
         self.settings = settings
         self.tls = tls
         self.clock = clock
@@ -122,55 +131,77 @@ class Server:
         self.audit = _audit_log(settings, directory, clock, state.gossip.clock_watch.doubt)
         self.operations = Operations(clock, has_history=directory is not None and not directory.is_new)
         self.imports = Imports(None if directory is None else directory.imports, clock)
-        self.nodes = Nodes(state)
-        self.seeds = Seeds(state, self.nodes, settings.seed_nodes or ())
-        self.addresses = Addresses(state, settings.seed_nodes or (), clock)
         self.query_threads = QueryThreads(settings.query_timeout_seconds * 1_000)
         self.turns = self.query_threads.shares.turns
         self.metrics = Metrics(clock, pynori.__version__)
         self.scripts = Scripts()
-        self.log_configuration = LogConfiguration(settings)
-        options = DatabaseOptions(
-            in_memory=settings.run_in_memory,
-            allow_unsafe_filesystem=settings.allow_unsafe_filesystem,
-            node_tag=state.node_tag,
-            scripts=self.scripts,
-            compare_exchange=state.compare_exchange.object_text,
-            embedder=_embedder(settings),
-        )
-        self.databases = Databases(directory.databases if directory else None, state, options, clock, rand, ring)
+        self.databases = self._make_databases(ring, on_demand)
         self.sharding = ShardingService(self.databases, state, clock, rand)
-        self.nodes.admit = self.databases.keys.admit
-        self.nodes.vacate = self.databases.removal.vacate
-        self.databases.tenants.defaults = default_limits(settings)
-        self.databases.etl_folders = Folders(settings.etl_root, None if directory is None else directory.path)
+        if tls is not None:
+            self._secure(tls)
+        self.nodes = Nodes(state, self.databases.keys.admit, self.databases.removal.vacate, self.renewal)
+        self.seeds = Seeds(state, self.nodes, settings.seed_nodes or ())
+        self.addresses = Addresses(state, settings.seed_nodes or (), clock)
         self.cdc_slots = CdcSlots(state, self.databases.etl_folders)
         self._add_cluster_service()
-        self.channels = self._channels()
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases, state)
-        self.file_watch = None if directory is None else FileWatch(directory.system, self.databases, state, clock)
         self.pressure = PressureWatch(None if directory is None else directory.path, clock)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
-        self.databases.removal.reports.is_damaged = self.scrubber.is_damaged
         self.backups = Backups(self.databases, self.sharding, state, settings, clock)
         self.supervision = Supervision(state, self.databases, self._free_and_total_bytes, settings, clock)
         self.url = settings.public_url or settings.server_url
         self.tcp_url = settings.tcp_url or ""
         self.is_running = False
         self.want_stop = lambda: None
-        if tls is not None:
-            self._secure(tls)
         if settings.rpc_addr is not None:
             self._add_key_value_service(ring)
+        self.file_watch = (
+            None if directory is None else FileWatch(directory.system, self.databases, state, clock, self.kv)
+        )
         self._first_seen: dict[tuple[str | None, str], datetime] = {}  # of the problems, by database and key
         self._add_monitor(ring)
+        self.log_configuration = LogConfiguration(settings, self.monitor.traffic.adjust)
+        self.channels = self._channels()
         self.services = self._services()
         for service in self.services:
             self.metrics.add_source(service.families)
 
+    def _make_databases(self, ring: KeyRing | None, on_demand: bool) -> Databases:
+        settings = self.settings
+        directory = self.data_directory
+        options = DatabaseOptions(
+            in_memory=settings.run_in_memory,
+            allow_unsafe_filesystem=settings.allow_unsafe_filesystem,
+            node_tag=self.state.node_tag,
+            scripts=self.scripts,
+            compare_exchange=self.state.compare_exchange.object_text,
+            embedder=_embedder(settings),
+        )
+        unload_rules = None
+        if on_demand and directory is not None:
+            unload_rules = UnloadRules(settings.database_idle_seconds * 1_000, settings.databases_loaded_max)
+        folder = None if directory is None else directory.databases
+        return Databases(
+            DatabaseFiles(folder, self.state, options, self.clock, self.rand, ring),
+            self.state,
+            self.clock,
+            tenants=Tenants(default_limits(settings)),
+            etl_folders=Folders(settings.etl_root, None if directory is None else directory.path),
+            unload_rules=unload_rules,
+            is_damaged=self._is_damaged,
+        )
+
+    def _is_damaged(self, key: str) -> bool:
+        """Ask the scrubber, which is built after the databases because it needs them."""
+        return self.scrubber.is_damaged(key)
+
+    def _reconnect_key_value_service(self) -> None:
+        if self.kv is not None:
+            self.kv.reconnect()
+
     def _channels(self) -> dict[str, Callable[..., Any]]:
         """Return what accepts each kind of channel that another node may open."""
-        return {
+        channels: dict[str, Callable[..., Any]] = {
             "raft": self.cluster.accept,
             "state": self.state.accept_state,
             "join": self.nodes.accept,
@@ -181,7 +212,15 @@ class Server:
             copy_reports.OPERATION: self.databases.removal.reports.accept,
             shard_network.OPERATION: self.sharding.network.accept,
             keys.OPERATION: self.databases.keys.accept,
+            relay.OPERATION: self.relay.accept,
         }
+        if self.renewal is not None:
+            from pynori.server.security.renewal import OPERATION
+
+            channels[OPERATION] = self.renewal.accept
+        if self.kv is not None:
+            channels["shards"] = self.kv.accept
+        return channels
 
     def _services(self) -> list[Service]:
         """In the order in which they open. A new service is one line here."""
@@ -227,21 +266,27 @@ class Server:
     def _add_monitor(self, ring: KeyRing | None) -> None:
         folder = None if self.data_directory is None else self.data_directory.path
         self.monitor = Monitor(
-            self.settings, self.state, self.databases, self.metrics, self.clock, folder,
-            None if ring is None else ring.system, self.problems, self._free_and_total_bytes,
-        )  # fmt: skip
-        self.monitor.kv = self.kv
+            self.settings,
+            self.state,
+            self.databases,
+            self.metrics,
+            self.clock,
+            folder,
+            None if ring is None else ring.system,
+            self.problems,
+            self._free_and_total_bytes,
+            self.kv,
+        )
         self.relay = relay.Relay(self.monitor, self.tasks)
-        self.channels[relay.OPERATION] = self.relay.accept
-        self.log_configuration.on_change = self.monitor.traffic.adjust
 
     def _secure(self, tls: NodeTls) -> None:
         from pynori.server.security.certificate_health import CertificateHealth
-        from pynori.server.security.renewal import OPERATION, Renewal
+        from pynori.server.security.renewal import Renewal
 
         self.state.secure_with(tls.client)
-        self.renewal = self.nodes.introductions = Renewal(tls, self.state, self.settings, self.clock, self.tasks)
-        self.channels[OPERATION] = self.renewal.accept
+        self.renewal = Renewal(
+            tls, self.state, self.settings, self.clock, self.tasks, self._reconnect_key_value_service
+        )
         self.certificate_health = CertificateHealth(tls, self.renewal, self.settings, self.clock)
 
     def _add_key_value_service(self, ring: KeyRing | None) -> None:
@@ -251,11 +296,6 @@ class Server:
         self.kv = KvService(
             self.state, self.settings, self.clock, self.rand, folder, ring, self.seeds, self.claim, self.disk_watch
         )
-        self.channels["shards"] = self.kv.accept
-        if self.file_watch is not None:
-            self.file_watch.shards = self.kv
-        if self.renewal is not None:
-            self.renewal.on_known = self.kv.reconnect
 
     @classmethod
     async def start(
@@ -287,11 +327,8 @@ class Server:
             )
             if settings.node_id is not None and not settings.seed_nodes:
                 await state.found()  # settings that name the node ask for a cluster
-            server = cls(settings, clock, rand, directory, state, tls, ring)
+            server = cls(settings, clock, rand, directory, state, tls, ring, on_demand)
             await server.addresses.refuse_to_be_a_copy(server.url)
-            if on_demand and directory is not None:
-                idle_ms = settings.database_idle_seconds * 1_000
-                server.databases.loading.rules = UnloadRules(idle_ms, settings.databases_loaded_max)
             await server.databases.open_all()
         except BaseException as error:
             if state is not None:

@@ -50,12 +50,18 @@ class Introductions(Protocol):
 class Nodes:
     """Changes of the cluster's nodes, and this node's answer when it is asked to join one."""
 
-    vacate: Vacate  # set by the server, before any node is removed
-
-    def __init__(self, state: ClusterState) -> None:
+    def __init__(
+        self,
+        state: ClusterState,
+        admit: Callable[[str], Awaitable[None]],
+        vacate: Vacate,
+        introductions: Introductions | None,
+    ) -> None:
+        """`admit` gets a new node's address, and raises to refuse it. Only a secured node has `introductions`."""
         self._state = state
-        self.admit: Callable[[str], Awaitable[None]] | None = None  # gets a new node's address, and raises to refuse it
-        self.introductions: Introductions | None = None  # of a secured node
+        self.admit = admit
+        self.vacate = vacate
+        self.introductions = introductions
         self._tasks = Tasks()
         self._changed = asyncio.Event()
         state.listen_to_nodes(self._changed.set)
@@ -104,8 +110,7 @@ class Nodes:
             levels.check_newcomer(max(state.used_level, needed_level), level, url)
 
         check()
-        if self.admit is not None:
-            await self.admit(url)
+        await self.admit(url)
         check()
         node_id = await self._invite(url, tag)
         role = topology.WATCHER if is_watcher else topology.PROMOTABLE

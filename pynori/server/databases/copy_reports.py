@@ -26,8 +26,8 @@ OPERATION = "copy"
 class CopyReports:
     """The reports of one node. Belongs to one event loop."""
 
-    def __init__(self, databases: OpenDatabases, state: ClusterState) -> None:
-        self.is_damaged: Callable[[str], bool] = lambda key: False
+    def __init__(self, databases: OpenDatabases, state: ClusterState, is_damaged: Callable[[str], bool]) -> None:
+        self._is_damaged = is_damaged
         self.last_vectors: Callable[[str, str], dict[str, str]] = lambda key, group: {}  # see `CopyReport`
         self._databases = databases
         self._state = state
@@ -114,5 +114,5 @@ class CopyReports:
                 vector, is_recovering = await databases.files.read_standing(record["DatabaseName"])
         else:
             is_opening = failure is None
-        is_damaged = self.is_damaged(key) or (opened is not None and bool(opened.files_lost or opened.disk_failure))
+        is_damaged = self._is_damaged(key) or (opened is not None and bool(opened.files_lost or opened.disk_failure))
         return CopyReport(stamp, vector, is_opening, is_sealed, is_damaged, last_vectors, is_recovering)

@@ -10,7 +10,6 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any, TypeVar
 
 from pynori_core.base import EngineError
@@ -22,7 +21,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record, check_name, instances
 from pynori.cluster.state import ClusterState
-from pynori.documents.database import Database, DatabaseOptions
+from pynori.documents.database import Database
 from pynori.errors import (
     AlreadyExists,
     InvalidArgument,
@@ -33,27 +32,27 @@ from pynori.errors import (
     Unavailable,
     from_engine,
 )
+from pynori.etl.folders import Folders
 from pynori.indexes.index import Index
 from pynori.parts.schemas import checked_schemas
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.sharding.shard_names import describe_group
-from pynori.runtime.system.rand import Rand
 from pynori.runtime.time.clock import Clock
-from pynori.security.key_ring import KeyRing
 from pynori.server.base.operations import Operation
 from pynori.server.databases.compaction import check_compactable, compact
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.instances import Instances
 from pynori.server.databases.keys import DatabaseKeys
-from pynori.server.databases.loading import Loading
+from pynori.server.databases.loading import Loading, UnloadRules
 from pynori.server.databases.ongoing import check_versions, checked_tasks
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.databases.record_checks import checked_record
 from pynori.server.databases.removal import Removal
 from pynori.server.databases.schema_support import require_schema_support
+from pynori.server.parts.tenants.part import Tenants
 from pynori.server.process import open_files
 
 T = TypeVar("T")
@@ -74,15 +73,22 @@ class Databases(OpenDatabases):
     """All databases of this node. Belongs to one event loop."""
 
     def __init__(
-        self, directory: Path | None, state: ClusterState, options: DatabaseOptions, clock: Clock, rand: Rand,
-        ring: KeyRing | None = None,
-    ) -> None:  # fmt: skip
-        """directory: `Databases` in the data directory; None: everything is in memory."""
-        super().__init__(DatabaseFiles(directory, state, options, clock, rand, ring), state, clock)
+        self,
+        files: DatabaseFiles,
+        state: ClusterState,
+        clock: Clock,
+        *,
+        tenants: Tenants,
+        etl_folders: Folders,
+        unload_rules: UnloadRules | None,
+        is_damaged: Callable[[str], bool],
+    ) -> None:
+        """Without `unload_rules` all databases stay loaded. `is_damaged` gets the lower-case name of a database."""
+        super().__init__(files, state, clock, tenants, etl_folders)
         self._instances = Instances(self, state)
         self.keys = DatabaseKeys(self, self._instances, state)
-        self.removal = Removal(self, self._instances, state, clock)
-        self.loading = Loading(self, self._instances, clock)
+        self.removal = Removal(self, self._instances, state, clock, is_damaged)
+        self.loading = Loading(self, self._instances, clock, unload_rules)
         self._work = Tasks()  # on files; a stopping server waits for it
         self._outvoted: frozenset[str] = frozenset()  # tags of the other nodes whose clocks are wrong
         self._restores: dict[str, Operation] = {}  # those that run, by lower-case name

@@ -38,8 +38,8 @@ class UnloadRules:
 class Loading:
     """Decides which databases of one node are loaded. Belongs to one event loop."""
 
-    def __init__(self, databases: OpenDatabases, instances: Instances, clock: Clock) -> None:
-        self.rules: UnloadRules | None = None  # None: no database is unloaded
+    def __init__(self, databases: OpenDatabases, instances: Instances, clock: Clock, rules: UnloadRules | None) -> None:
+        self.rules = rules  # None: no database is unloaded
         self.users: list[Callable[[], Iterable[str]]] = []  # each names the databases that it uses at the moment
         # Closes idle connections to free so many files, and returns whether it has closed any.
         self.free_files: Callable[[int], bool] = lambda file_count: False

@@ -43,7 +43,9 @@ from pynori.server.process import open_files
 class OpenDatabases:
     """The open databases of one node. Belongs to one event loop."""
 
-    def __init__(self, files: DatabaseFiles, state: ClusterState, clock: Clock) -> None:
+    def __init__(
+        self, files: DatabaseFiles, state: ClusterState, clock: Clock, tenants: Tenants, etl_folders: Folders
+    ) -> None:
         self.files = files
         self.is_closing = False  # the server is: nothing is opened any more
         # By lower-case name, from the beginning of an unload to the end of the next load.
@@ -52,8 +54,8 @@ class OpenDatabases:
         self.spare_bytes: Callable[[], int] | None = None
         self.on_open: Callable[[Database], None] = lambda database: None  # called before the first request
         self.on_admit: Callable[[OpenDatabase], None] = lambda opened: None  # the same, with its parts
-        self.tenants = Tenants()
-        self.etl_folders = Folders()
+        self.tenants = tenants
+        self.etl_folders = etl_folders
         self.shard_host: ShardHost | None = None
         self._state = state
         self._clock = clock

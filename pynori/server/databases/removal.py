@@ -42,8 +42,15 @@ DATABASES_AT_ONCE = 16  # of a node that leaves
 class Removal:
     """The removals that one node carries out. Belongs to one event loop."""
 
-    def __init__(self, databases: OpenDatabases, instances: Instances, state: ClusterState, clock: Clock) -> None:
-        self.reports = CopyReports(databases, state)
+    def __init__(
+        self,
+        databases: OpenDatabases,
+        instances: Instances,
+        state: ClusterState,
+        clock: Clock,
+        is_damaged: Callable[[str], bool],
+    ) -> None:
+        self.reports = CopyReports(databases, state, is_damaged)
         self._databases = databases
         self._instances = instances
         self._state = state

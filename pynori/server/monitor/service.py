@@ -43,10 +43,18 @@ _HUGE_ADVICE = "Each change rewrites and replicates the whole document. Split it
 
 class Monitor(Service):
     def __init__(
-        self, settings: Settings, state: ClusterState, databases: Databases, metrics: Metrics, clock: Clock,
-        folder: Path | None, key: Key | None, problems: Callable[[], list[Problem]],
+        self,
+        settings: Settings,
+        state: ClusterState,
+        databases: Databases,
+        metrics: Metrics,
+        clock: Clock,
+        folder: Path | None,
+        key: Key | None,
+        problems: Callable[[], list[Problem]],
         space: Callable[[], tuple[int, int]],
-    ) -> None:  # fmt: skip
+        kv: KvService | None,
+    ) -> None:
         """key: for the file of alerts. problems: of all services. space: the free and all bytes of the disk."""
         self.settings = settings
         self.state = state
@@ -54,7 +62,7 @@ class Monitor(Service):
         self.metrics = metrics
         self.clock = clock
         self.space = space
-        self.kv: KvService | None = None
+        self.kv = kv
         self.origins: Mapping[str, str] = {}  # of the settings, as in `Loaded`
         self.alerts = Alerts(folder, key, clock, self.group_id)
         self.lag = LagWatch(databases, clock, settings.lag_alert_seconds)

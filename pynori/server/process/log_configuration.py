@@ -28,8 +28,8 @@ RETENTION_DEFAULT = "3.00:00:00"
 class LogConfiguration:
     """What clients read and set at `/admin/logs/configuration`."""
 
-    def __init__(self, settings: Settings) -> None:
-        self.on_change: Callable[[], None] = lambda: None
+    def __init__(self, settings: Settings, on_change: Callable[[], None]) -> None:
+        self._on_change = on_change
         self._path = None if settings.log_directory is None else str(settings.log_directory)
         self._level = settings.log_level
         # Modes are about log files: a server that writes none starts with None.
@@ -71,7 +71,7 @@ class LogConfiguration:
             self._change_mode(given)
         else:
             raise InvalidArgument("the body must contain 'Mode', or 'Logs' with a 'MinLevel'; there are no other logs")
-        self.on_change()
+        self._on_change()
 
     def _change_level(self, given: Mapping[str, Any]) -> None:
         level = LEVELS.get(str(given.get("MinLevel")).capitalize())

@@ -39,7 +39,16 @@ _CREDENTIAL = 1  # the one frame of its channel: PEM
 class Renewal:
     """The certificates of a secured node and of its peers, as they change."""
 
-    def __init__(self, tls: NodeTls, state: ClusterState, settings: Settings, clock: Clock, tasks: Tasks) -> None:
+    def __init__(
+        self,
+        tls: NodeTls,
+        state: ClusterState,
+        settings: Settings,
+        clock: Clock,
+        tasks: Tasks,
+        on_known: Callable[[], None],
+    ) -> None:
+        """`on_known` is called when the other nodes have come to know this one by another certificate."""
         self.failures: dict[str, str] = {}  # by the work that fails at present
         self._tls = tls
         self._state = state
@@ -51,7 +60,7 @@ class Renewal:
         self._in_use = frozenset[str]()
         self._retired: dict[str, float] = {}  # fingerprint -> the monotonic time until which it still counts
         self._is_stored = False  # the start may have found a new file
-        self.on_known: Callable[[], None] = lambda: None  # the other nodes know this one by another certificate now
+        self._on_known = on_known
         state.listen(self._state_changed)
         self._name_peers()
 
@@ -243,7 +252,7 @@ class Renewal:
         self._changed.set()
         if held.known != before.known:
             self._state.driver.transport.open_anew()
-            self.on_known()
+            self._on_known()
         if new != before.serving.certificate:
             log.info("tls", f"serving the certificate {new.thumbprint}, valid until {new.not_after:%Y-%m-%d}")
 

@@ -72,13 +72,15 @@ class ShardFiles(Protocol):
 class FileWatch(Service):
     """Watches the folders of the cluster's state, the open databases and the shards. Belongs to one event loop."""
 
-    def __init__(self, system: Path, databases: Databases, state: ClusterState, clock: Clock) -> None:
+    def __init__(
+        self, system: Path, databases: Databases, state: ClusterState, clock: Clock, shards: ShardFiles | None
+    ) -> None:
         self._databases = databases
         self._state = state
         self._clock = clock
         self._system = _Writer(system, 0, 0, clock.monotonic_ms())
         self._writers: dict[OpenDatabase, _Writer] = {}
-        self.shards: ShardFiles | None = None
+        self.shards = shards
         self._shards: _Writer | None = None
         self._restored: tuple[Problem, float] | None = None  # about the last restored journal, and when it ends
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="pynori-disk-probe")
