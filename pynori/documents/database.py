@@ -567,11 +567,6 @@ class Database:
 
     # ---- writes
 
-    @property
-    def growth_refused(self) -> str | None:
-        """The reason why the disk is too full for new documents, or None."""
-        return self.admission.growth_refused
-
     @with_our_errors
     def exempt_versions_before(self, ticks: int) -> None:
         """Set the time, in ticks, since which this instance is being filled (see EXTENSIONS.md). 0: it is complete."""

@@ -136,7 +136,7 @@ class Supervision(Service):
             state, reason = FAILED, str(broken)[: limits.REPORT_REASON_SIZE_MAX]
         elif sickness := opened.disk_failure or opened.files_lost:
             state, reason = FAILED, sickness[: limits.REPORT_REASON_SIZE_MAX]
-        elif database.growth_refused is not None and not opened.is_retired:
+        elif database.admission.growth_refused is not None and not opened.is_retired:
             state, reason = FULL, "its disk is full"
         last_etag = database.last_etag
         stale = 0 if is_member else self._stale_indexes(opened, self._etags.get(key, last_etag))
