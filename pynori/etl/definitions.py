@@ -3,127 +3,174 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
+from itertools import pairwise
 from typing import Any, Final
 
 from pynori import limits
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.js.engine import Program
+from pynori.js_syntax.code import Code
+from pynori.js_syntax.facts import ScriptFacts, facts_of
+from pynori.js_syntax.tokens import NAME, PROPERTY
 from pynori.parts.fields import OBJECTS, SWITCH, TEXT, TEXTS, typed
 
 Definition = Mapping[str, Any]
 UNENCRYPTED: Final = "AllowEtlOnNonEncryptedChannel"
 
-_STRING = r"""'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*\""""
-_COMMENT = re.compile(rf"({_STRING}|`(?:[^`\\]|\\.)*`|\\.)|//[^\n]*|/\*.*?\*/", re.DOTALL)
-_LOAD_TO = re.compile(r"(?<![\w$])loadTo(\w+)")
-_LOAD_TO_ANY = re.compile(r"(?<![\w$])loadTo\s*\(")
-_LOAD_TO_NAMED = re.compile(r"""(?<![\w$])loadTo\s*\(\s*(?:'([^'\\\n]*)'|"([^"\\\n]*)"|`([^`\\$]*)`)\s*,""")
-_BRACKET = re.compile(rf"{_STRING}|`(?:[^`\\]|\\.)*`|\\.|([{{}}])")
-_LITERAL_BEGINNING = re.compile(r"\s*(?:\(\s*)?(?=\{)")
-_VARIABLE_ARGUMENT = re.compile(r"\s*(?:\(\s*)?([A-Za-z_$][\w$]*)\s*\)")
-_STRING_OR_KEY = re.compile(rf"{_STRING}|[{{,]\s*[\w$]+\s*:")
-_OPEN_NAMES = re.compile(r"\.\.\.|\]\s*:")  # a spread, or a computed name
-_BEHAVIOR = re.compile(r"\bfunction\s+((?:deleteDocuments(?:Of\w+)?|loadCountersOf\w+|loadTimeSeriesOf\w+)Behavior)\b")
-_DELETE_BEHAVIOR = re.compile(r"\b(?:function|const|let|var)\s+(deleteDocuments(?:Of\w+)?Behavior)\b")
+_LOAD_TO: Final = "loadTo"
+_BEHAVIOR = re.compile(r"(?:deleteDocuments(?:Of\w+)?|loadCountersOf\w+|loadTimeSeriesOf\w+)Behavior")
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Transform:
     """One script of a task, with the collections that it reads."""
 
     name: str
     collections: tuple[str, ...]  # (): all
     source: str
-    code: str  # the source without its comments
     id_postfix: str = ""
 
     @classmethod
     def of(cls, given: Definition) -> Transform:
         """given: checked."""
-        source = given["Script"] or ""
         collections = () if given["ApplyToAllDocuments"] else tuple(given["Collections"])
-        code = _COMMENT.sub(lambda found: found[1] or " ", source).strip()
-        return cls(given["Name"], collections, source, code, given["DocumentIdPostfix"] or "")
+        return cls(given["Name"], collections, given["Script"] or "", given["DocumentIdPostfix"] or "")
+
+    @property
+    def facts(self) -> ScriptFacts:
+        return facts_of(self.source)
+
+    @property
+    def is_empty(self) -> bool:
+        """Whether the script has nothing but blanks and comments."""
+        return not self._code.tokens
 
     def loaded(self) -> list[str]:
         """The collections, tables or queues that the script names in its `loadTo` calls."""
-        named = ("".join(each) for each in _LOAD_TO_NAMED.findall(self.code))
-        return list(dict.fromkeys((*_LOAD_TO.findall(self.code), *named)))
+        return list(self._loaded)
 
     def computes_names(self) -> bool:
         """Return whether the script may load to a name that `loaded` does not list."""
-        return any(not _LOAD_TO_NAMED.match(self.code, call.start()) for call in _LOAD_TO_ANY.finditer(self.code))
+        return any(name is None for name, _ in _loads(self._code))
 
     def behaviors(self) -> list[str]:
-        return list(dict.fromkeys(_BEHAVIOR.findall(self.code)))
+        return self._declared_behaviors("function")
 
     def delete_behaviors(self) -> list[str]:
         """Return the delete behaviors that the script defines, also in a form that `behaviors` does not recognize."""
-        return _DELETE_BEHAVIOR.findall(self.code)
+        names = self._declared_behaviors("function", "const", "let", "var")
+        return [name for name in names if name.startswith("deleteDocuments")]
 
     def mentions(self, *functions: str) -> bool:
-        return re.search(rf"\b(?:{'|'.join(functions)})\s*\(", self.code) is not None
+        """Return whether the script may call one of these functions or methods."""
+        facts = self.facts
+        return any(name in facts.called_names or name in facts.global_names for name in functions)
 
     def may_load(self, table: str, field: str) -> bool:
         """Return whether an object that the script loads to a SQL table can have a field, in any case.
 
         That is so unless all objects are literals that do not name it, or variables that plainly hold such literals.
         """
-        calls = [call for call in _LOAD_TO.finditer(self.code) if call[1].lower() == table.lower()]
-        calls += [
-            call for call in _LOAD_TO_NAMED.finditer(self.code) if "".join(call.groups("")).lower() == table.lower()
-        ]
-        name = re.compile(rf"(?<![\w$.]){re.escape(field)}['\"]?\s*[:,}}]", re.IGNORECASE)
-        literals = (_literal_at(self.code, call.end()) or _variable_at(self.code, call.end()) for call in calls)
-        return any(literal is None or _OPEN_NAMES.search(literal) or name.search(literal) for literal in literals)
+        code = self._code
+        if not code.is_certain:
+            return True
+        for name, arguments in _loads(code):
+            if name is not None and name.lower() == table.lower():
+                fields = _fields_of_argument(code, arguments[0]) if len(arguments) == 1 else None
+                if fields is None or field.lower() in fields:
+                    return True
+        return False
 
     def program(self, flavour: str, realm: str) -> Program:
-        loaders = dict.fromkeys(f"loadTo{name}" for name in _LOAD_TO.findall(self.code))
-        return Program("etl", (self.source,), (flavour, *loaders, *self.behaviors()), realm)
+        return Program("etl", (self.source,), (flavour, *self._loaders(), *self.behaviors()), realm)
+
+    @cached_property
+    def _code(self) -> Code:
+        return Code(self.source)
+
+    @cached_property
+    def _loaded(self) -> tuple[str, ...]:
+        suffixes = (loader.removeprefix(_LOAD_TO) for loader in self._loaders())
+        named = (name for name, _ in _loads(self._code) if name is not None)
+        return tuple(dict.fromkeys((*suffixes, *named)))
+
+    def _loaders(self) -> list[str]:
+        """Return the names `loadTo<Name>`. Any word counts, since a script without one sends documents unchanged."""
+        return [word for word in self.facts.words if word.startswith(_LOAD_TO) and word != _LOAD_TO]
+
+    def _declared_behaviors(self, *keywords: str) -> list[str]:
+        tokens = self._code.tokens
+        names = (name.value for keyword, name in pairwise(tokens) if keyword.text in keywords and name.kind == NAME)
+        return list(dict.fromkeys(filter(_BEHAVIOR.fullmatch, names)))
 
 
-def _literal_at(code: str, start: int) -> str | None:
-    """Return the object literal that is the last argument of a call, or None if the argument is something else."""
-    beginning = _LITERAL_BEGINNING.match(code, start)
-    return beginning and _literal_before(r"\s*\)", code, beginning.end())
+def _loads(code: Code) -> Iterator[tuple[str | None, list[range]]]:
+    """Yield each use of `loadTo` and `loadTo<Name>`: the name, or None if it is computed, and the further arguments.
 
-
-def _variable_at(code: str, start: int) -> str | None:
-    """Return the literals and properties that the variable in a call is given, as literals.
-
-    Returns None for any other argument, and for a variable that is used in any other way than these and being loaded.
+    A function that is passed on instead of being called has no arguments.
     """
-    if (argument := _VARIABLE_ARGUMENT.match(code, start)) is None:
-        return None
-    calls = (*_LOAD_TO.finditer(code), *_LOAD_TO_NAMED.finditer(code))
-    loaded_at = {loaded.start(1) for call in calls if (loaded := _VARIABLE_ARGUMENT.match(code, call.end()))}
-    literals: list[str | None] = []
-    properties: list[str] = []
-    others = [found.span() for found in _STRING_OR_KEY.finditer(code)]
-    for use in re.finditer(rf"(?<![\w$.]){re.escape(argument[1])}(?![\w$])(?:\.([\w$]+)|\s*(=)\s*(?=\{{))?", code):
-        if any(first <= use.start() < end for first, end in others):
+    for position in code.positions_of(NAME, PROPERTY):
+        function = code[position].value
+        if not function.startswith(_LOAD_TO):
             continue
-        if use[1]:
-            properties.append(f"{{{use[1]}}}")
-        elif use[2]:
-            literals.append(_literal_before(r"[ \t]*[;,\r\n]", code, use.end()))
-        elif use.start() not in loaded_at:
-            return None
-    if not literals or None in literals or argument[1] == "this":
-        return None
-    return "".join([*filter(None, literals), *properties])
+        opening = code.call_after(position)
+        arguments = [] if opening is None else code.items(opening)
+        if function != _LOAD_TO:
+            yield function.removeprefix(_LOAD_TO), arguments
+        elif len(arguments) > 1 and len(arguments[0]) == 1 and code[arguments[0].start].is_literal_string:
+            yield code[arguments[0].start].value, arguments[1:]
+        elif opening is not None or code.is_variable(position):
+            yield None, arguments[1:]
 
 
-def _literal_before(ending: str, code: str, start: int) -> str | None:
-    """Return the object literal that begins at `start`, if the pattern `ending` follows it."""
-    depth = 0
-    for bracket in _BRACKET.finditer(code, start):
-        depth += {"{": 1, "}": -1}.get(bracket[1], 0)
-        if depth == 0:
-            return code[start : bracket.end()] if re.match(ending, code[bracket.end() :]) else None
+def _fields_of_argument(code: Code, argument: range) -> set[str] | None:
+    """Return the fields that an argument may have, in lower case, or None if it may have any."""
+    if code.has(argument.start, "{") and code.closing(argument.start) == argument.stop - 1:
+        return _fields_of_literal(code, argument.start)
+    if len(argument) == 1 and code[argument.start].kind == NAME and not code.has(argument.start, "this"):
+        return _fields_of_variable(code, code[argument.start].value)
     return None
+
+
+def _fields_of_variable(code: Code, variable: str) -> set[str] | None:
+    """Return the fields of the literals that a variable is given, and the properties that the script names on it.
+
+    Return None for a variable that is used in any other way than these and being loaded.
+    """
+    sole_arguments = [arguments[0] for _, arguments in _loads(code) if len(arguments) == 1]
+    loaded_positions = {argument.start for argument in sole_arguments if len(argument) == 1}
+    fields: set[str] = set()
+    has_literal = False
+    for position in code.positions_of(NAME):
+        if code[position].value != variable or not code.is_variable(position) or position in loaded_positions:
+            continue
+        if (member := code.member_after(position)) is not None:
+            fields.add(member[0].lower())
+            continue
+        if not code.has(position + 1, "=", "{"):
+            return None
+        following = code[code.closing(position + 2) + 1]
+        ends_statement = following.text in (";", ",") or (following.begins_line and following.text != ".")
+        literal_fields = _fields_of_literal(code, position + 2) if ends_statement else None
+        if literal_fields is None:
+            return None
+        fields |= literal_fields
+        has_literal = True
+    return fields if has_literal else None
+
+
+def _fields_of_literal(code: Code, opening: int) -> set[str] | None:
+    """Return the keys of an object literal at any depth, or None if it has a spread or a computed key."""
+    fields = set()
+    for position in range(opening + 1, code.closing(opening)):
+        if code.has(position, "...") or code.has(position, "]", ":"):
+            return None
+        if code[position].kind != PROPERTY and code[position + 1].text in (":", ",", "}"):
+            fields.add(code[position].value.lower())
+    return fields
 
 
 def checked_task(given: dict[str, Any], needs_scripts: bool) -> dict[str, Any]:
@@ -162,8 +209,8 @@ def _checked_transform(given: Definition, needs_script: bool) -> dict[str, Any]:
     if bool(whole["Collections"]) == whole["ApplyToAllDocuments"] or not all(whole["Collections"]):
         raise InvalidArgument(f"the script '{name[:60]}' must have either 'Collections' or 'ApplyToAllDocuments'")
     transform = Transform.of(whole)
-    if not transform.code and needs_script:
+    if transform.is_empty and needs_script:
         raise InvalidArgument(f"the script '{name[:60]}' must not be empty")
-    if transform.code and not transform.loaded() and (needs_script or not transform.behaviors()):
+    if not transform.is_empty and not transform.loaded() and (needs_script or not transform.behaviors()):
         raise InvalidArgument(f"the script '{name[:60]}' must call loadTo<Name>(...) or loadTo('Name', ...)")
     return whole

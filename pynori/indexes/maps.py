@@ -6,7 +6,6 @@ output is the fields of an entry. For one with a reduce it is bytes in the langu
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -49,6 +48,7 @@ from pynori.indexes.references import ABSENT
 from pynori.js.bridge import QUESTION, Load, encode
 from pynori.js.engine import ProgramRunner
 from pynori.js.index_scripts import EntryField, JavaScriptMap, entry_fields
+from pynori.js_syntax.facts import facts_of
 from pynori.limits import SCRIPT_LOAD_ROUNDS_MAX
 from pynori.linq.lower import MapDefinition, MapSource, parse_map
 from pynori.runtime.scheduling import gil
@@ -61,25 +61,6 @@ if TYPE_CHECKING:
 
 # Name spaces of assemblies whose types a map may name; nothing of them is run.
 KNOWN_ASSEMBLIES = ("System", "Microsoft", "netstandard", "mscorlib")
-# One token of JavaScript other than a parenthesis or a comma, which strings, comments and patterns may contain.
-_TOKEN = "|".join(
-    [
-        r"//[^\n]*|/\*(?s:.*?)\*/",
-        r"'(?:[^'\\]|\\.)*'",
-        r'"(?:[^"\\]|\\.)*"',
-        r"`(?:[^`\\]|\\.)*`",
-        r"(?<=[(,])\s*/(?![/*])(?:[^/\\\[\n]|\\.|\[(?:[^\]\\\n]|\\.)*\])+/",  # a pattern as an argument
-        r"(?:(?<=[\w)\]])|(?<=\+\+))\s*/(?![/*])",  # a division
-        r"""[^(),/'"`]""",
-    ]
-)
-_ARGUMENTS = rf"\((?>{_TOKEN}|,|\((?>{_TOKEN}|,)*\))*\)"
-# Any mention of `load` or `loadPath`; with the collection, if it is a call that ends with one in quotes.
-# The arguments are only looked at, not consumed, because they may load too.
-_SCRIPT_LOAD = re.compile(
-    r"\bload(?:Path)?\b"
-    rf"""(?:(?<=load)(?=\s*\((?>{_TOKEN}|{_ARGUMENTS}){{1,200}},\s*(['"])([^'"\\]+)\1\s*\)))?"""
-)
 
 
 class MapInput(Protocol):
@@ -223,8 +204,9 @@ class ScriptMaps:
         found = self._map.collections
         self.collections = None if found is None else tuple(found)
         self._value_of = value_of
-        self.reads_values = any("cmpxchg" in text for text in (*definition.maps, *sources))
-        self.loaded_collections = _loaded_by_scripts((*definition.maps, *sources))
+        facts = facts_of(*definition.maps, *sources)
+        self.reads_values = "cmpxchg" in facts.global_names
+        self.loaded_collections = _to_follow([None] if facts.loaded_collections is None else facts.loaded_collections)
         self.declared_fields: frozenset[str] | None = None
 
     def run(
@@ -394,11 +376,6 @@ def _loaded_by(each: MapDefinition) -> Collection[str | None]:
     named = [node.collection for node in walk(each.stages) if isinstance(node, LoadNode) and node.is_followed]
     texts = [node.value if isinstance(node, Literal) and isinstance(node.value, str) else None for node in named]
     return _to_follow(name for name in texts if name != COMPARE_EXCHANGE)
-
-
-def _loaded_by_scripts(texts: Iterable[str]) -> frozenset[str | None]:
-    """As `_loaded_by`. Unless each `load` names its collection in quotes, they are known only when a script runs."""
-    return _to_follow(found[2] for text in texts for found in _SCRIPT_LOAD.finditer(text))
 
 
 def _to_follow(named: Iterable[str | None]) -> frozenset[str | None]:

@@ -28,6 +28,7 @@ from pynori_core.scripts import Interpreter, ScriptStopped, load_library
 from pynori.errors import JavaScriptError, JavaScriptParseError
 from pynori.js.partial import wanted_names
 from pynori.js.stateless import is_stateless
+from pynori.js_syntax.facts import facts_of
 from pynori.limits import (
     MIB,
     SCRIPT_CONTEXTS_MAX,
@@ -53,20 +54,19 @@ PRELUDE = Path(__file__).with_name("prelude.js").read_text("utf-8")
 LIBRARY = Path(__file__).with_name("library.js").read_text("utf-8")
 GUARD = Path(__file__).with_name("guard.js").read_text("utf-8")
 CRYPTO = Path(__file__).with_name("crypto.js").read_text("utf-8")
-NAMES_CRYPTO = re.compile(r"\bcrypto\b")
-NAMES_LIBRARY = re.compile(
-    r"\b(?:startsWith|endsWith|regex|lastModified|scalarToRawString|compareDates|convertJsTimeToTimeSpanString"
-    r"|convertToTimeSpanString|toStringWithFormat|spatial|tryConvertToNumber|recurse|Raven_Min|Raven_Max|format)\b"
-)
-# Optional script files. Each is loaded for the listed kinds of programs, if their text matches the pattern.
-EXTENSIONS: dict[str, tuple[tuple[str, ...], re.Pattern[str]]] = {
+LIBRARY_NAMES = frozenset(
+    ["startsWith", "endsWith", "regex", "lastModified", "scalarToRawString", "compareDates", "convertToTimeSpanString",
+     "convertJsTimeToTimeSpanString", "toStringWithFormat", "spatial", "tryConvertToNumber", "recurse", "Raven_Min",
+     "Raven_Max", "format"]
+)  # fmt: skip
+# Optional script files. Each is loaded for the listed kinds of programs, if they have one of the listed words.
+EXTENSIONS: dict[str, tuple[tuple[str, ...], tuple[str, ...]]] = {
     "extensions.js": (
         ("patch", "project"),
-        re.compile(r"\b(?:counter|counterRaw|incrementCounter|deleteCounter|attachments|archiveAt|unarchive)\b"),
+        ("counter", "counterRaw", "incrementCounter", "deleteCounter", "attachments", "archiveAt", "unarchive"),
     ),
-    "series.js": (("patch", "project"), re.compile(r"\btimeseries\b")),
-    "etl.js": (("etl",), re.compile("")),
-    "attachment_texts.js": (("map",), re.compile(r"\bloadAttachments?\b")),
+    "series.js": (("patch", "project"), ("timeseries",)),
+    "attachment_texts.js": (("map",), ("loadAttachment", "loadAttachments")),
 }
 DEFINE_TIME_MS = 1_000  # to compile a program, and to run the top level of an index's sources
 GUARDED_DEFINE_TIME_MS = 50  # the same on the event loop
@@ -236,7 +236,7 @@ class ScriptContext:
             self._interpreter.start(PRELUDE)
         except ScriptStopped as error:
             raise self._limit_error(str(error)) from None
-        for extension in _extensions_for(kind, texts, limits.is_guarded):
+        for extension in _extensions_for(self._program, limits.is_guarded):
             self.call("extend", extension.encode())
         define_time_ms = min(DEFINE_TIME_MS, GUARDED_DEFINE_TIME_MS) if limits.is_guarded else DEFINE_TIME_MS
         self.allow(replace(limits, time_ms=define_time_ms))
@@ -317,17 +317,20 @@ class ScriptContext:
         return JavaScriptError(message.partition("\n")[0])
 
 
-def _extensions_for(kind: str, texts: Sequence[NullSafe], is_guarded: bool) -> list[str]:
+def _extensions_for(program: Program, is_guarded: bool) -> list[str]:
     """Return the sources that the prelude needs for a program, in the order in which they are loaded."""
+    words = {*facts_of(*program.sources).words, *facts_of(*program.names).words}
     extensions = []
-    if any(NAMES_LIBRARY.search(source.text) for source in texts):
+    if not words.isdisjoint(LIBRARY_NAMES):
         extensions.append(LIBRARY)
-    if any(NAMES_CRYPTO.search(source.text) for source in texts):
+    if "crypto" in words:
         seed = SystemRand().random_bytes(32).hex()
         extensions.append(f"() => ({{ crypto: {CRYPTO}('{seed}') }})")
+    files = ["etl.js"] if program.kind == "etl" else []
     for file, (kinds, names) in EXTENSIONS.items():
-        if kind in kinds and any(names.search(source.text) for source in texts):
-            extensions.append(Path(__file__).with_name(file).read_text("utf-8"))
+        if program.kind in kinds and not words.isdisjoint(names):
+            files.append(file)
+    extensions += [Path(__file__).with_name(file).read_text("utf-8") for file in files]
     if is_guarded:
         extensions.append(GUARD)
     return extensions

@@ -18,34 +18,22 @@ import re
 from bisect import bisect_left
 from dataclasses import dataclass, field
 
-_SPACE = re.compile(r"(?:\s|//[^\n]*|/\*.*?\*/)*", re.DOTALL)
-_WORD = re.compile(r"#?[^\W\d][\w$]*|\$[\w$]*")
-_NUMBER = re.compile(r"0[xXbBoO][\da-fA-F_]+n?|(?:\d[\d_]*\.?[\d_]*|\.\d[\d_]*)(?:[eE][+-]?\d+)?n?")
-_STRING = re.compile(r"'(?:[^'\\\n]|\\.)*'|\"(?:[^\"\\\n]|\\.)*\"", re.DOTALL)
-_REGEX = re.compile(r"/(?:[^/\\\[\n]|\\.|\[(?:[^\]\\\n]|\\.)*\])+/[A-Za-z]*")
-_TEMPLATE = re.compile(r"(?:[^`\\$]|\\.|\$(?!\{))*(`|\$\{)", re.DOTALL)
-_OPERATOR = re.compile(
-    r">>>=|\.\.\.|===|!==|\*\*=|<<=|>>=|>>>|&&=|\|\|=|\?\?=|=>|==|!=|<=|>=|&&|\|\||\?\?|\?\.(?!\d)|\+\+|--|\+=|-=|\*=|/="
-    r"|%=|&=|\|=|\^=|\*\*|<<|>>|[-+*/%&|^!~<>=?:;,.@]"
-)
-_ASSIGNMENTS = frozenset(
-    ["=", "+=", "-=", "*=", "/=", "%=", "**=", "<<=", ">>=", ">>>=", "&=", "|=", "^=", "&&=", "||=", "??="]
-)
+from pynori.js_syntax import tokens
+from pynori.js_syntax.tokens import ASSIGNMENTS, CLOSING_BRACKETS, HEADS, Token
+
 # Words that an expression follows: what comes next begins a value.
 _BEFORE_VALUE = frozenset(
     ["return", "typeof", "instanceof", "in", "of", "new", "delete", "void", "throw", "case", "do", "else", "yield",
      "await", "let", "const", "var", "async", "extends", "default", "export", "static", "get", "set"]
 )  # fmt: skip
-_HEADS = frozenset(["if", "while", "for", "with", "switch", "catch"])  # a statement follows their parentheses
 # A brace behind one of these opens a block; behind anything else that expects a value, an object.
 _BEFORE_BLOCK = frozenset(["", ";", "{", "}", "=>", ")", "else", "do", "try", "finally"])
 # A parenthesis after these begins a value. After other tokens it may continue the statement of the line before.
-_BEFORE_GROUP = _ASSIGNMENTS | frozenset(
+_BEFORE_GROUP = ASSIGNMENTS | frozenset(
     ["", "(", "[", "{", ";", ",", ":", "?", "=>", "return", "!", "+", "-", "*", "/", "%", "<", ">", "<=", ">=", "==",
      "!=", "===", "!==", "&&", "||", "??"]
 )  # fmt: skip
 _NOT_OPTIONAL = frozenset(["super", "import", "new"])
-_CLOSERS = {")": "(", "]": "[", "}": "{"}
 # What a missing list answers as an empty one does.
 LIST_METHODS = frozenset(
     ["map", "flatMap", "filter", "reduce", "some", "every", "includes", "indexOf", "findIndex", "concat", "slice",
@@ -156,7 +144,7 @@ class Reader:
     def __init__(self, source: str, is_projection: bool = False) -> None:
         self._source = source
         self._is_projection = is_projection
-        self._position = 0
+        self._position = 0  # where the present token starts
         self._frames: list[Frame] = []
         self._chain: Chain | None = None
         self._after_value = False  # the last token ended a value
@@ -168,55 +156,29 @@ class Reader:
 
     def read(self) -> list[tuple[int, str]]:
         """The positions and the text to add there; none when the reader cannot follow the source."""
-        source = self._source
-        while True:
-            space = _SPACE.match(source, self._position)
-            assert space is not None
-            new_line = "\n" in space.group()
-            self._position = space.end()
-            if self._position >= len(source):
-                self._end_chain("")
-                return [] if self._frames else self._found
-            # A comment that does not end would be looked for at every slash.
-            if source.startswith("/*", self._position) or not self._token(source[self._position], new_line):
+        for token in tokens.tokenize(self._source):
+            self._position = token.start
+            if not self._token(token):
                 return []
+        self._end_chain("")
+        return [] if self._frames else self._found
 
-    def _token(self, first: str, new_line: bool) -> bool:
+    def _token(self, token: Token) -> bool:
         """Read one token; False when the reader cannot follow the source."""
-        source = self._source
-        if first in "([{":
-            return self._open(first)
-        if first in ")]}":
-            return self._close(first)
-        if first == "`":
-            self._position += 1
-            if self._after_value and self._chain is not None:
-                self._chain.is_written = True  # a tagged template may not be optional
-            return self._template()
-        if first in "'\"":
-            return self._value(_STRING, "string")
-        if first == "/" and not self._after_value:
-            return self._value(_REGEX, "regex")
-        if first.isdigit() or (first == "." and source[self._position + 1 : self._position + 2].isdigit()):
-            return self._value(_NUMBER, "number")
-        word = _WORD.match(source, self._position)
-        if word is not None:
-            self._word(word.group())
-            self._position = word.end()
-            return True
-        operator = _OPERATOR.match(source, self._position)
-        if operator is None:
+        if token.kind == tokens.INVALID:
             return False
-        self._operator(operator.group(), new_line)
-        self._position = operator.end()
-        return True
-
-    def _value(self, pattern: re.Pattern[str], kind: str) -> bool:
-        match = pattern.match(self._source, self._position)
-        if match is None:
-            return False
-        self._position = match.end()
-        self._start_chain(kind)
+        if token.kind == tokens.TEMPLATE:
+            return self._template(token.text)
+        if token.kind in (tokens.NAME, tokens.PROPERTY):
+            self._word(token.text)
+        elif token.kind != tokens.PUNCTUATION:
+            self._start_chain(token.kind)
+        elif token.text in CLOSING_BRACKETS:
+            self._open(token.text)
+        elif token.text in ")]}":
+            return self._close(token.text)
+        else:
+            self._operator(token.text, token.begins_line)
         return True
 
     def _word(self, word: str) -> None:
@@ -248,18 +210,18 @@ class Reader:
             self._last = operator
             return
         is_postfix = operator in ("++", "--") and self._after_value and not new_line
-        self._end_chain(operator if is_postfix or operator in _ASSIGNMENTS else "")
+        self._end_chain(operator if is_postfix or operator in ASSIGNMENTS else "")
         self._is_updated = operator in ("++", "--") and not is_postfix
         self._after_value = is_postfix
         self._last = operator
 
-    def _open(self, bracket: str) -> bool:
+    def _open(self, bracket: str) -> None:
         continues = self._after_value or self._member
         if bracket == "{":
             is_object = not self._after_value and self._last not in _BEFORE_BLOCK
             self._end_chain("")
             self._frames.append(Frame("{", None, is_object=is_object))
-        elif continues and not (bracket == "(" and self._last in _HEADS):
+        elif continues and not (bracket == "(" and self._last in HEADS):
             chain = self._chain or Chain("")
             if bracket == "[" and not self._member:
                 self._chain = chain
@@ -270,7 +232,7 @@ class Reader:
                     chain.accesses[-1].is_called = True
             self._frames.append(Frame(bracket, chain))
         else:
-            is_head = bracket == "(" and self._last in _HEADS
+            is_head = bracket == "(" and self._last in HEADS
             is_new = self._is_new
             self._end_chain("")
             # `new (expression)`: what follows the group belongs to `new` until it is called.
@@ -279,18 +241,13 @@ class Reader:
         self._member = self._after_value = False
         self._is_new = self._is_updated = False
         self._last = bracket
-        self._position += 1
-        return True
 
     def _close(self, bracket: str) -> bool:
         self._end_chain("")
         if not self._frames:
             return False
         frame = self._frames.pop()
-        self._position += 1
-        if frame.bracket == "${" and bracket == "}":
-            return self._template()
-        if frame.bracket != _CLOSERS[bracket]:
+        if CLOSING_BRACKETS.get(frame.bracket) != bracket:
             return False
         self._after_value = not frame.is_head and (bracket != "}" or frame.is_object)
         if self._after_value:
@@ -298,17 +255,16 @@ class Reader:
         self._last = bracket
         return True
 
-    def _template(self) -> bool:
-        """The text of a template up to its end or the next expression in it."""
-        match = _TEMPLATE.match(self._source, self._position)
-        if match is None:
+    def _template(self, piece: str) -> bool:
+        """Read the text of a template up to its end or the next expression in it."""
+        if piece[0] == "`" and self._after_value and self._chain is not None:
+            self._chain.is_written = True  # a tagged template may not be optional
+        self._end_chain("")
+        if piece[0] == "}" and (not self._frames or self._frames.pop().bracket != "${"):
             return False
-        self._position = match.end()
-        if match.group(1) == "`":
-            self._end_chain("")
+        if piece[-1] == "`":
             self._start_chain("template")
             return True
-        self._end_chain("")
         self._frames.append(Frame("${"))
         self._after_value = False
         self._last = "("
@@ -335,6 +291,6 @@ class Reader:
         chain = self._chain
         self._chain = None
         self._member = self._is_new = self._is_updated = False
-        if chain is None or chain.is_written or behind in _ASSIGNMENTS or behind in ("++", "--"):
+        if chain is None or chain.is_written or behind in ASSIGNMENTS or behind in ("++", "--"):
             return
         self._found += chain.insertions()

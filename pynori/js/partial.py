@@ -7,14 +7,14 @@ another one, or lists the properties of an object, the call is repeated ("partia
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from typing import Final
 
-_NAME: Final = re.compile(r"@[\w-]+|[\w$]+")
+from pynori.js_syntax.facts import facts_of
+
 _ALWAYS_WANTED: Final = ("@metadata", "@id")  # the prelude reads them
 
 
 def wanted_names(sources: Sequence[str]) -> list[str]:
     """Return the names of the properties that a projection gets at first."""
-    return list(dict.fromkeys([*_ALWAYS_WANTED, *_NAME.findall("\n".join(sources))]))
+    return list(dict.fromkeys([*_ALWAYS_WANTED, *facts_of(*sources).words]))

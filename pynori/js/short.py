@@ -18,10 +18,10 @@ The rule reads tokens. It may refuse a harmless program, which then merely runs 
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
 from pynori.js.engine import Program
+from pynori.js_syntax.tokens import INVALID, NAME, NUMBER, PROPERTY, PUNCTUATION, REGEX, TEMPLATE, Token, tokenize
 from pynori.limits import SCRIPT_SHORT_SOURCE_SIZE_MAX
 
 _REFUSED = """
@@ -30,21 +30,10 @@ _REFUSED = """
 _REFUSED_KEYWORDS = "try class async await yield import eval with super arguments debugger get set"
 REFUSED: Final = frozenset(_REFUSED.split())
 REFUSED_KEYWORDS: Final = frozenset(_REFUSED_KEYWORDS.split())  # They are harmless as names of properties.
-# After these words a slash begins a regular expression, and an asterisk a generator.
+# After these words a value or a statement begins, or the name of a function.
 VALUES_FOLLOW: Final = frozenset(
-    ["return", "typeof", "instanceof", "in", "of", "case", "throw", "delete", "void", "new", "else", "do", "function",
-     "break", "continue"]
-)  # fmt: skip
-HEADS: Final = frozenset(["if", "for", "while", "switch"])  # keywords whose parentheses are followed by a statement
-PUNCTUATION: Final = frozenset([*"{}()[];,<>+-*/%&|^!~?:=.", "..."])
-
-_TOKEN = re.compile(
-    r"(?P<space>\s+|//[^\n\r\u2028\u2029]*|/\*.*?\*/)"
-    r"|(?P<text>'(?:[^'\\\n\r]|\\[^\r\n])*'|\"(?:[^\"\\\n\r]|\\[^\r\n])*\"|`(?:[^`'\"\\/{}$]|\$\{[\w$.]+\})*`)"
-    r"|(?P<word>\d[\d_]*\.|[\w$]+)|\*\*|\.\.\.|.",  # The dots of `1.` and `...` do not begin the name of a property.
-    re.DOTALL,
+    ["return", "typeof", "instanceof", "in", "of", "case", "throw", "delete", "void", "new", "else", "do", "function"]
 )
-_BIG_INTEGER = re.compile(r"(?<![\w$])\d\w*n(?![\w$])")
 
 
 def is_short(program: Program) -> bool:
@@ -55,38 +44,31 @@ def is_short(program: Program) -> bool:
 
 def _is_short_source(source: str) -> bool:
     """Return whether one source obeys the rules in this module's docstring, judging by its tokens."""
-    if "<!--" in source or "-->" in source:  # comments of old browsers
-        return False
-    before = ""  # the token before
-    follows_value = False  # that token ends a value, so that an operator comes next
-    parentheses: list[str] = []  # the token before each open one
-    for match in _TOKEN.finditer(source):
-        kind, token = match.lastgroup, match.group()
-        if kind == "space":
-            continue
-        if not _is_allowed(kind, token, before, follows_value):
+    follows_value = False  # the token before ends a value, so that an operator comes next
+    for token in tokenize(source):
+        if not _is_allowed(token, follows_value):
             return False
-        if token == "(":
-            parentheses.append(before)
-        if token == ")":
-            follows_value = bool(parentheses) and parentheses.pop() not in HEADS
-        elif kind == "word":
-            follows_value = token not in VALUES_FOLLOW and before not in ("break", "continue")  # or it is a label
-        else:
-            follows_value = kind == "text" or token == "]"
-        before = token
+        follows_value = _ends_value(token)
     return True
 
 
-def _is_allowed(kind: str | None, token: str, before: str, follows_value: bool) -> bool:
-    """Return whether a token may stand behind another."""
-    if kind == "text" and token[0] == "`":
-        return not follows_value and _BIG_INTEGER.search(token) is None  # A tagged template calls a function.
-    if kind == "text":
-        return True
-    if kind == "word":
-        is_keyword = token in REFUSED_KEYWORDS and before != "."
-        return not (is_keyword or token in REFUSED or _BIG_INTEGER.fullmatch(token))
-    if token in ("/", "*", "**"):
-        return follows_value
-    return token in PUNCTUATION
+def _is_allowed(token: Token, follows_value: bool) -> bool:
+    if token.kind in (REGEX, INVALID) or token.is_guess:
+        return False
+    if token.kind in (NAME, PROPERTY):
+        is_keyword = token.kind == NAME and token.text in REFUSED_KEYWORDS
+        is_plain = token.text[0] != "#" and "\\" not in token.text
+        return is_plain and not is_keyword and token.text not in REFUSED
+    if token.kind == NUMBER:
+        return not token.text.endswith("n")  # a BigInt
+    if token.kind == TEMPLATE:
+        return token.text[0] == "}" or not follows_value  # A tagged template calls a function.
+    return follows_value or token.text != "*"  # Elsewhere an asterisk makes a generator.
+
+
+def _ends_value(token: Token) -> bool:
+    if token.kind == PUNCTUATION:
+        return token.text in (")", "]")
+    if token.kind == TEMPLATE:
+        return token.text[-1] == "`"
+    return token.kind != NAME or token.text not in VALUES_FOLLOW

@@ -17,18 +17,15 @@ from pynori_core.bulk import ScriptSteps
 
 from pynori.js.engine import NAMING_KINDS, Program
 from pynori.js.null_safe import LIST_METHODS
+from pynori.js_syntax.tokens import PUNCTUATION, Token, tokenize
 from pynori.limits import SCRIPT_CONTEXTS_MAX, SCRIPT_SHORT_SOURCE_SIZE_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-_TOKEN = re.compile(
-    r"((?:[ \t\r\n]|//[^\n\r\u2028\u2029\0]*)*)"
-    r"""('[^'\\\0-\x1f]*'|"[^"\\\0-\x1f]*"|[0-9][\w.$]*|[\w$]+|<!--|[=!]==?|[-+*/%<>]=|\+\+|--|&&|\|\||\?\?|.|\Z)""",
-    re.DOTALL,
-)
 _NAME = re.compile(r"[A-Za-z_][A-Za-z_0-9]*")
 _NUMBER = re.compile(r"(?:0|[1-9][0-9]*)(?:\.[0-9]+)?")
+_STRING = re.compile(r"""'[^'\\\0-\x1f]*'|"[^"\\\0-\x1f]*\"""")  # without escapes and control characters
 _RESERVED = """
     args arguments async await break case catch class const continue debugger default delete do else enum eval export
     extends false finally for function get id if implements import in instanceof interface let Math new null of package
@@ -118,8 +115,7 @@ class _Compiler:
     """A recursive descent. A method that reads a part of the text returns the position of its step."""
 
     def __init__(self, program: Program) -> None:
-        self._tokens = _tokens_of(program.sources[0])
-        self._at = 0
+        self._go_to(_tokens_of(program.sources[0]), 0)
         self._is_projection = program.kind == "project"
         self._is_patch = program.kind == "patch"
         self._steps: list[tuple[str, bytes, tuple[int, ...]]] = []
@@ -146,7 +142,7 @@ class _Compiler:
         return ScriptSteps(self._steps, self._is_projection, isinstance(self, _EtlCompiler))
 
     def _all_tokens(self) -> set[str]:
-        return {token for _, token in self._tokens}
+        return {token.text for token in self._tokens}
 
     def _begin(self) -> int:
         return self._step("undefined")
@@ -160,17 +156,19 @@ class _Compiler:
 
     # ---- tokens and steps
 
-    @property
-    def _next(self) -> str:
-        return self._tokens[self._at][1]
+    def _go_to(self, tokens: list[Token], position: int) -> None:
+        self._tokens = tokens
+        self._at = position
+        self._next = tokens[position].text
 
     @property
     def _begins_line(self) -> bool:
-        return not {"\n", "\r"}.isdisjoint(self._tokens[self._at][0])
+        return self._tokens[self._at].begins_line
 
     def _take(self) -> str:
         require(token := self._next)
         self._at += 1
+        self._next = self._tokens[self._at].text
         return token
 
     def _takes(self, *tokens: str) -> str:
@@ -431,7 +429,7 @@ class _Compiler:
 
     def _entry(self) -> tuple[str, int]:
         """The name and the value of a property in a literal. A variable alone stands for both."""
-        if self._next in self._names and self._next != "this" and self._tokens[self._at + 1][1] in (",", "}"):
+        if self._next in self._names and self._next != "this" and self._tokens[self._at + 1].text in (",", "}"):
             return self._next, self._head()
         name = _inside(self._take()) if _is_string(self._next) else self._name()
         self._expect(":")
@@ -543,8 +541,7 @@ class _Compiler:
         if is_function:
             self._names.pop("this", None)
         else:
-            require(not self._begins_line and self._takes("=") and self._tokens[self._at] == ("", ">"))
-            self._take()
+            require(not self._begins_line and self._takes("=>"))
         return slots, is_function or self._next == "{"
 
     def _callback_block(self) -> int:
@@ -614,11 +611,11 @@ class _ProjectionCompiler(_Compiler):
     """
 
     def __init__(self, program: Program) -> None:
-        self._functions: dict[str, list[tuple[str, str]]] = {}  # the tokens of each
+        self._functions: dict[str, list[Token]] = {}  # the tokens of each
         for source in program.sources[1:]:
             tokens = _tokens_of(source)
-            require(len(tokens) > 2 and tokens[0][1] == "function")
-            _, name = tokens[1]
+            require(len(tokens) > 2 and tokens[0].text == "function")
+            name = tokens[1].text
             require(_is_free_name(name) and name not in self._functions)
             self._functions[name] = tokens
         super().__init__(program)
@@ -628,7 +625,7 @@ class _ProjectionCompiler(_Compiler):
         self._own: set[int] = set()  # the variables that were declared with a literal, and keep it
 
     def _all_tokens(self) -> set[str]:
-        return super()._all_tokens() | {token for tokens in self._functions.values() for _, token in tokens}
+        return super()._all_tokens() | {token.text for tokens in self._functions.values() for token in tokens}
 
     def _body(self) -> int:
         value = self._expression()
@@ -649,17 +646,18 @@ class _ProjectionCompiler(_Compiler):
     def _call(self, name: str, arguments: list[int]) -> int:
         """Read a declared function, which sees none of its caller's names."""
         require(name not in self._calling)
-        caller = (self._tokens, self._at, self._names)
+        caller = (self._tokens, self._at)
+        caller_names = self._names
         self._calling.append(name)
         self._unread.discard(name)
-        self._tokens = self._functions[name]
-        self._at = 0
+        self._go_to(self._functions[name], 0)
         self._names = {}
         self._expect("function", name)
         call = self._function_body(self._parameters(arguments))
         require(self._next == END)
         self._calling.pop()
-        self._tokens, self._at, self._names = caller
+        self._go_to(*caller)
+        self._names = caller_names
         return call
 
     def _parameters(self, arguments: list[int]) -> int:
@@ -818,10 +816,11 @@ class _EtlCompiler(_Compiler):
         return loop
 
 
-def _tokens_of(source: str) -> list[tuple[str, str]]:
-    """Each token with the space before it. Raises UnicodeEncodeError for half a surrogate pair."""
+def _tokens_of(source: str) -> list[Token]:
+    """Return the tokens of a source, and one for its end. Raises UnicodeEncodeError for half a surrogate pair."""
     source.encode()
-    return _TOKEN.findall(source)
+    require("\0" not in source)
+    return [*tokenize(source), Token(PUNCTUATION, END, len(source), False)]
 
 
 def _is_free_name(name: str) -> bool:
@@ -829,7 +828,7 @@ def _is_free_name(name: str) -> bool:
 
 
 def _is_string(token: str) -> bool:
-    return len(token) > 1 and token[0] in "'\""
+    return _STRING.fullmatch(token) is not None
 
 
 def _inside(token: str) -> str:

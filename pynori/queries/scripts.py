@@ -7,9 +7,7 @@ sees.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Mapping, Sequence
-from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -20,7 +18,8 @@ from pynori.js.bridge import QUESTION, Input, Load, call_all, document_input
 from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
-from pynori.limits import SCRIPT_CONTEXTS_MAX, SCRIPT_SHORT_CALLS_MAX
+from pynori.js_syntax.facts import facts_of
+from pynori.limits import SCRIPT_SHORT_CALLS_MAX
 from pynori.queries.json_text import encode, quoted
 from pynori.rql.ast import Query
 from pynori.runtime.scheduling import jobs
@@ -189,7 +188,7 @@ class Expression:
         if self._has_further_names or (has_kept and _takes_whole_document(self._program)):
             return self._completed(rows, self._run_lines(rows, [row.kept for row in rows]))
         if has_kept:  # the script cannot tell them from the document's own
-            words = _words_of(self._program)
+            words = frozenset(facts_of(*self._program.sources).words)
             rows = [row.with_kept(words) for row in rows]
         return self._completed(rows, self._plain.run([row.json or b"{}" for row in rows]))
 
@@ -267,13 +266,7 @@ class Expression:
         return (result or next(made) for result in results)
 
 
-@lru_cache(SCRIPT_CONTEXTS_MAX)
 def _takes_whole_document(program: Program) -> bool:
     """Whether a script may do more with the document than to read properties by their names."""
-    pattern = rf"(?<![\w$])(?:this|{re.escape(program.names[0])})(?![\w$]|\s*\??\.\s*\w)"
-    return re.search(pattern, " ".join(program.sources)) is not None
-
-
-@lru_cache(SCRIPT_CONTEXTS_MAX)
-def _words_of(program: Program) -> frozenset[str]:
-    return frozenset(re.findall(r"\w+", " ".join(program.sources)))
+    facts = facts_of(*program.sources)
+    return "arguments" in facts.global_names or not facts.used_whole.isdisjoint(("this", program.names[0]))

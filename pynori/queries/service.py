@@ -8,7 +8,6 @@ The `Execution` that it returns writes the response piece by piece.
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Callable, Mapping
 from dataclasses import fields, replace
 from functools import partial
@@ -20,6 +19,7 @@ from pynori_core.plans import NotNative, result_etag
 from pynori.documents.script_extensions import ANSWERS, Answers
 from pynori.errors import IndexDoesNotExist, InvalidQuery
 from pynori.js.scripts import Scripts
+from pynori.queries.dependencies import is_volatile, reads_cluster_state, time_read_by
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex, open_index
 from pynori.queries.match.indexed import IndexedQuery, is_intersection
@@ -44,8 +44,6 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.time.clock import Clock
 
 if TYPE_CHECKING:
-    from datetime import datetime
-
     from pynori_core.documents import DocumentSnapshot
 
     from pynori.documents.database import Database
@@ -55,11 +53,6 @@ if TYPE_CHECKING:
     from pynori.queries.results.highlights import Highlightings
     from pynori.queries.results.series import RunElsewhere
 
-# Calls in RQL and in scripts that give another result each time, or each day.
-_VARIES_EACH_TIME: Final = re.compile(
-    r"\b(?:now|random|randomUUID|getRandomValues\w*|Date)\s*\(|\bnew\s+Date\b|\b(?:Math|Date)\s*\[", re.IGNORECASE
-)
-_VARIES_EACH_DAY: Final = re.compile(r"\btoday\s*\(", re.IGNORECASE)
 # These fields of a request are passed to `result_etag` directly. `etag_seed` covers the others, its options.
 _IN_EACH_ETAG: Final = ("text", "parameters", "start", "page_size")
 _IN_NO_ETAG: Final = ("time_series_names",)  # the URL has this option, and clients cache by URL
@@ -135,7 +128,7 @@ class PlannedQuery:
         self.plan = query_plan
         self.request = request
         self.values = values
-        timestamp = time_read_by(request.text, values.now)
+        timestamp = time_read_by(query_plan.query, values.now)
         seed = etag_seed(database, index, _for_etag(request, query_plan.query), sorters, raft_index_seen, timestamp)
         self.result_etag = result_etag(
             seed,
@@ -149,7 +142,7 @@ class PlannedQuery:
     @property
     def is_volatile(self) -> bool:
         """Whether the result may change although no document does: with the time, or with compare-exchange values."""
-        return is_volatile(self.request.text)
+        return is_volatile(self.plan.query)
 
     @property
     def finds_groups(self) -> bool:
@@ -365,23 +358,6 @@ def etag_seed(
     return etag_number(
         database.id, database.last_etag, index_etag, _options_of(request), raft_index_seen, sorters, timestamp, series
     )
-
-
-def is_volatile(text: str) -> bool:
-    """Return whether a query reads the time, random numbers or compare-exchange values."""
-    return bool(_VARIES_EACH_TIME.search(text) or _VARIES_EACH_DAY.search(text)) or reads_cluster_state(text)
-
-
-def reads_cluster_state(text: str) -> bool:
-    """Return whether a query may read compare-exchange values."""
-    return "cmpxchg" in text.lower()
-
-
-def time_read_by(text: str, now: datetime) -> str:
-    """Return the time or date that a query's result depends on, or an empty string if it depends on neither."""
-    if _VARIES_EACH_TIME.search(text):
-        return now.isoformat()
-    return now.date().isoformat() if _VARIES_EACH_DAY.search(text) else ""
 
 
 def parsed(request: QueryRequest) -> Query:

@@ -343,6 +343,7 @@ class Query:
     includes: paths, and calls of counters, timeseries, cmpxchg, revisions, highlight, explanations, timings.
     skip, take: of `limit skip, take`, `limit take`, `limit take offset skip`.
     text: as it was parsed. when_tests: the first argument of each `when()`; see optional.py.
+    called_names: of the functions that the text calls outside its scripts.
     """
 
     source: Source
@@ -360,6 +361,7 @@ class Query:
     filter_limit: Value | None = None
     text: str = field(default="", compare=False, repr=False)
     when_tests: tuple[Expression, ...] = field(default=(), compare=False, repr=False)
+    called_names: frozenset[str] = field(default=frozenset(), compare=False, repr=False)
 
 
 # ---------------------------------------------------------------- reading a tree

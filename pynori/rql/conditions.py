@@ -38,11 +38,12 @@ _PLACES: Final = tuple(f"{name}(" for name in names_of(Role.PLACE))  # how a quo
 class ConditionParser(TokenReader):
     """Reads expressions. `declared`: the names of the functions that the query declares."""
 
-    __slots__ = ("declared", "is_in_test", "when_tests")
+    __slots__ = ("called_names", "declared", "is_in_test", "when_tests")
 
     def __init__(self, text: str) -> None:
         super().__init__(text)
         self.declared: set[str] = set()
+        self.called_names: set[str] = set()
         self.when_tests: list[Expression] = []
         self.is_in_test = False  # of a `when()`, where values stand in the place of fields
 
@@ -292,6 +293,7 @@ class ConditionParser(TokenReader):
         function = FUNCTIONS.get(name)
         if function is not None and arguments and function.argument(0) in (Argument.PLACE, Argument.DISTANT):
             arguments[0] = self._unquoted_call(arguments[0])
+        self.called_names.add(name)
         return Call(name, tuple(arguments), start)
 
     def _when_test(self) -> Expression:
@@ -323,6 +325,7 @@ class ConditionParser(TokenReader):
             return node
         inner = ConditionParser(node.value)
         inner.depth = self.depth
+        inner.called_names = self.called_names
         try:
             call = inner.call()
             if inner.tokens[inner.index][0] != END:

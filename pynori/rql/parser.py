@@ -61,15 +61,6 @@ def parse_text(text: str) -> Query:
     return Parser(text).query()
 
 
-def syntax_error(text: str) -> str | None:
-    """Return the message with which `parse` refuses a text, or None."""
-    try:
-        parse_text(text)
-    except InvalidQuery as error:
-        return error.message
-    return None
-
-
 def require_readable(text: str) -> None:
     """Raise InvalidQuery for a text that is too long, or is not valid Unicode."""
     try:
@@ -132,6 +123,7 @@ class Parser(ExpressionParser):
             found.get("filter_limit"),
             self.text,
             tuple(self.when_tests),
+            frozenset(self.called_names),
         )
 
     def _check_clauses(self) -> None:

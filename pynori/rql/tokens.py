@@ -13,6 +13,7 @@ import re
 from typing import Final
 
 from pynori.errors import InvalidQuery, QuerySyntaxError
+from pynori.js_syntax import tokens as js
 from pynori.limits import RQL_DEPTH_MAX
 
 Token = tuple[str, str, int]
@@ -122,96 +123,53 @@ def _unreadable(text: str, position: int) -> InvalidQuery:
 
 # ---------------------------------------------------------------- JavaScript
 
-# The tokens of JavaScript, as far as they matter for finding the end of a script.
-_SCRIPT = re.compile(
-    r"(?P<blank>\s++|//[^\n]*+|/\*(?:[^*]++|\*(?!/))*\*/)"
-    r"|(?P<string>'(?:[^'\\\n]++|\\.)*'|\"(?:[^\"\\\n]++|\\.)*\")"
-    r"|(?P<template>`)"
-    r"|(?P<open>[{(\[])"
-    r"|(?P<close>[})\]])"
-    r"|(?P<slash>/)"
-    r"|(?P<word>[\w$]++)"
-    r"|(?P<other>[^\s\w'\"`{}()\[\]/$]++|.)",
-    re.DOTALL,
-)
-_REGULAR_EXPRESSION = re.compile(r"/(?:[^/\\\[\n]++|\\[^\n]|\[(?:[^\]\\\n]++|\\[^\n])*\])+/\w*+")
-_TEMPLATE = re.compile(r"(?:[^`\\$]++|\\.|\$(?!\{))*", re.DOTALL)
-_CLOSING = {"{": "}", "(": ")", "[": "]"}
-# A slash behind one of these begins a regular expression; behind any other word or a closing bracket it divides.
-_BEFORE_REGULAR_EXPRESSION = frozenset(
-    ("return", "typeof", "case", "in", "of", "delete", "void", "throw", "new", "do", "else", "instanceof")
-)
-
 
 def script_end(text: str, start: int) -> int:
-    """Return the index after the bracket that closes the one at `start`.
-
-    Strings, comments, regular expressions and template literals are passed over as JavaScript reads them.
-    """
-    open_brackets: list[tuple[str, int]] = []
-    position = start
-    divides = False  # whether a slash here would be a division
-    while position < len(text):
-        match = _SCRIPT.match(text, position)
-        assert match is not None
-        kind, piece, at = match.lastgroup, match[0], position
-        position = match.end()
-        if kind == "blank":
+    """Return the index after the bracket that closes the one at `start`."""
+    open_brackets: list[js.Token] = []  # among them the first pieces of templates
+    for token in js.tokenize(text, start):
+        piece = token.text
+        if piece[0] not in "()[]{}`'\"":
             continue
-        if kind == "open":
-            _push(text, open_brackets, piece, at)
-            divides = False
-        elif kind == "close":
-            if not open_brackets or _CLOSING.get(open_brackets[-1][0]) != piece:
-                if not (piece == "}" and open_brackets and open_brackets[-1][0] == "`"):
-                    raise InvalidQuery.at(text, at, repr(piece), _wanted(open_brackets))
-                position, divides = _template_end(text, position, open_brackets)
-                continue
+        if piece in js.CLOSING_BRACKETS:
+            _push(text, open_brackets, token)
+        elif token.kind in (js.TEMPLATE, js.INVALID):
+            _pass_literal(text, open_brackets, token)
+        elif piece in (")", "]", "}"):
+            if js.CLOSING_BRACKETS.get(open_brackets[-1].text) != piece:
+                raise InvalidQuery.at(text, token.start, repr(piece), _wanted(open_brackets))
             open_brackets.pop()
             if not open_brackets:
-                return position
-            divides = True
-        elif kind == "template":
-            _push(text, open_brackets, "`", at)
-            position, divides = _template_end(text, position, open_brackets)
-        elif kind == "slash":
-            expression = None if divides else _REGULAR_EXPRESSION.match(text, at)
-            if expression is not None:
-                position = expression.end()
-            divides = expression is not None
-        elif kind == "other":
-            if piece in "'\"":
-                raise InvalidQuery.at(text, at, "an unterminated string", f"a closing {piece}")
-            divides = False
-        else:
-            divides = kind == "string" or piece not in _BEFORE_REGULAR_EXPRESSION
-    bracket, at = open_brackets[-1]
-    raise QuerySyntaxError.at(text, at, f"a script whose {bracket} is never closed", _wanted(open_brackets))
+                return token.end
+    bracket = open_brackets[-1]
+    found = f"a script whose {bracket.text[0]} is never closed"
+    raise QuerySyntaxError.at(text, bracket.start, found, _wanted(open_brackets))
 
 
-def _push(text: str, open_brackets: list[tuple[str, int]], bracket: str, at: int) -> None:
-    if len(open_brackets) >= RQL_DEPTH_MAX:
-        raise InvalidQuery.at(text, at, "deeper nesting", f"at most {RQL_DEPTH_MAX} levels (RQL_DEPTH_MAX)")
-    open_brackets.append((bracket, at))
-
-
-def _wanted(open_brackets: list[tuple[str, int]]) -> str:
-    """What would close the innermost open bracket."""
-    bracket = open_brackets[-1][0]
-    return "a closing `" if bracket == "`" else f"'{_CLOSING[bracket]}'"
-
-
-def _template_end(text: str, position: int, open_brackets: list[tuple[str, int]]) -> tuple[int, bool]:
-    """Scan on in the innermost template literal.
-
-    Return the index after its end and True, or the index after its next `${` and False.
-    """
-    match = _TEMPLATE.match(text, position)
-    assert match is not None
-    position = match.end()
-    if position >= len(text):
-        raise InvalidQuery.at(text, open_brackets[-1][1], "an unterminated template literal", "a closing `")
-    if text[position] == "`":
+def _pass_literal(text: str, open_brackets: list[js.Token], token: js.Token) -> None:
+    """Follow the nesting of templates, and refuse a literal that is not terminated. The engine words other errors."""
+    first = token.text[0]
+    if first in "'\"":
+        raise InvalidQuery.at(text, token.start, "an unterminated string", f"a closing {first}")
+    if first not in "`}":
+        return
+    if first == "`":
+        _push(text, open_brackets, token)
+    if open_brackets[-1].text[0] != "`":
+        raise InvalidQuery.at(text, token.start, "'}'", _wanted(open_brackets))
+    if token.kind == js.INVALID:
+        raise InvalidQuery.at(text, open_brackets[-1].start, "an unterminated template literal", "a closing `")
+    if token.text[-1] == "`":
         open_brackets.pop()
-        return position + 1, True
-    return position + 2, False
+
+
+def _push(text: str, open_brackets: list[js.Token], bracket: js.Token) -> None:
+    if len(open_brackets) >= RQL_DEPTH_MAX:
+        raise InvalidQuery.at(text, bracket.start, "deeper nesting", f"at most {RQL_DEPTH_MAX} levels (RQL_DEPTH_MAX)")
+    open_brackets.append(bracket)
+
+
+def _wanted(open_brackets: list[js.Token]) -> str:
+    """What would close the innermost open bracket."""
+    bracket = open_brackets[-1].text[0]
+    return "a closing `" if bracket == "`" else f"'{js.CLOSING_BRACKETS[bracket]}'"

@@ -6,7 +6,6 @@ history of a document. A mapped property that a script assigns is left out.
 
 from __future__ import annotations
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
@@ -27,6 +26,7 @@ from pynori.documents.attachments import find_attachment
 from pynori.documents.contents import read_content
 from pynori.documents.database import Database
 from pynori.etl.source import etag_of, is_possible_id
+from pynori.js_syntax.facts import facts_of
 from pynori.runtime.scheduling import jobs, threads
 from pynori.sql.postgresql import Session
 from pynori.text.filters import lower
@@ -43,10 +43,6 @@ _FIRST_PAGE_ROWS: Final = 64
 _VERSION: Final = "xmin"  # PostgreSQL's column for the transaction that has written a row
 _DATES: Final = ("date", "timestamp", "timestamptz")
 _NO_LOOKUP: Final = "its row cannot be looked up by its id"
-_ASSIGNED: Final = re.compile(
-    r"""(?:\.\s*([\w$]+)|\[\s*['"`]([^'"`]*)['"`]\s*\])\s*(?:[-+*/%|&?]{0,2}=(?![=>])|\+\+|--)"""
-    r"""|(?:\bdelete\s|\+\+|--)[\w$.\s]*?(?:\.([\w$]+)|\[\s*['"`]([^'"`]*)['"`]\s*\])(?![\w$.\[])"""
-)
 
 
 class CapturingTask(WatchedTask, Protocol):
@@ -79,7 +75,7 @@ class CapturedComparison(Comparison):
             script for table in root.walk() for script in (table.definition.patch, table.definition.on_delete.patch)
         ]
         self._has_scripts = any(scripts)
-        self._assigned = {"".join(match) for script in scripts for match in _ASSIGNED.findall(script)}
+        self._assigned = facts_of(*scripts).assigned_properties
         self._ignored = {name.lower() for name in options.ignore}
         self._size_bytes = 0  # of the last page
         self._unmatched_count = 0  # of the documents without a row that are taken for the application's

@@ -6,16 +6,11 @@ two results is volatile.
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 from typing import Final
 
 from pynori.etl.definitions import Transform
-from pynori.js.engine import NAMES_CRYPTO
 
-# Scripts get the time only from `Date`, and chance only from `Math.random` and `crypto`.
-_VOLATILE: Final = re.compile(r"\b(?:Date|random|crypto)\b")
-_STABLE_DATE: Final = re.compile(r"\bnew\s+Date\s*\((?!\s*(?:\)|\.\.\.))|\bDate\s*(?::|\.\s*(?:parse|UTC)\b)|\.Date\b")
 _PAST_MS: Final = 671_958_427_777  # 7,777 days, 7 hours, 7 minutes and 7.777 seconds: all parts of a date differ
 _SHADOWS: Final = (
     "var Date = function (...given) {{"
@@ -42,9 +37,9 @@ _CRYPTO_SHADOWS: Final = (
 
 def variants_of(transform: Transform) -> list[Transform]:
     """Return the script itself if it depends on neither, and otherwise its two variants."""
-    if not _VOLATILE.search(_STABLE_DATE.sub(" ", transform.code)):
+    if not transform.facts.is_volatile:
         return [transform]
     shadows = [_SHADOWS.format(past_ms=0, random=0), _SHADOWS.format(past_ms=_PAST_MS, random=0.9999999999)]
-    if NAMES_CRYPTO.search(transform.code):
+    if "crypto" in transform.facts.words:
         shadows = [shadow + crypto for shadow, crypto in zip(shadows, _CRYPTO_SHADOWS, strict=True)]
     return [replace(transform, source=shadow + transform.source) for shadow in shadows]

@@ -120,7 +120,7 @@ def scripts():
     ],
 )  # fmt: skip
 def test_all_ways_give_the_results_of_single_calls(scripts, script, is_simple):
-    program = Transform("", (), script, script).program("sql", "")
+    program = Transform("", (), script).program("sql", "")
     assert (steps_of(program) is not None) == is_simple
     documents = [
         b'{"A":%b,"Name":"ann","List":[1.5,{"x":null}],"Next":"p/%d","@metadata":{"@id":"o/1"}}' % (each, n % 5)

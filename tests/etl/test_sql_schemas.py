@@ -75,7 +75,7 @@ def test_a_changed_row_keeps_its_children_and_the_columns_of_the_target(db, sql)
     ],
 )
 def test_the_columns_that_a_script_may_load(script, expected):
-    assert Transform("s", (), script, script).may_load("t", "note") == expected
+    assert Transform("s", (), script).may_load("t", "note") == expected
 
 
 def test_rows_without_a_unique_id_are_matched_by_a_key_or_left_alone(db, sql):

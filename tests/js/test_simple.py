@@ -315,6 +315,15 @@ def test_joined_items_are_those_of_the_engine(array: str, compared_min: int, for
     assert compared >= compared_min
 
 
+@pytest.mark.parametrize("source", ["this.a = 1 <!--b", "this.a = 1 /* ' */ + 2 /*\n*/ this.b = 3\n--> c"])
+def test_comments_are_those_of_the_engine(source: str) -> None:
+    program = Program("patch", (source,))
+    documents = [b'{"@metadata":{"@id":"a/1"}}']
+    steps = steps_of(program)
+    assert steps is not None
+    assert count_equal(program, documents, [steps.run(documents[0], ARGUMENTS)]) == 1
+
+
 def test_a_long_join_is_left_to_the_engine() -> None:
     steps = steps_of(Program("project", ("{line: d.list.join(d.s)}",), ("d",)))
     assert steps.run(b'{"list":[1,1.0,1],"s":"-"}', b"{}") == b'{"line":"1-1-1"}'
@@ -344,7 +353,7 @@ def test_steps_give_up_what_grows_without_end(source: str) -> None:
 
 
 @pytest.mark.parametrize("source", [
-    "this.a = 010", "this.a = 1 <!--b", "this.a = this.toString", "this = 1", "args.n = 2", "this.a\n++\nthis.b",
+    "this.a = 010", "this.a = this.toString", "this = 1", "args.n = 2", "this.a\n++\nthis.b",
     "var id = 1", "if (1) var a = 1", "this.a = 1 ?? 2 || 3", "this.a = {1: 2}", "this.a = " + "(" * 2_000,
     "this.a = '\ud800'", "this.a++;" * 200, "this.a = this.a.filter(x => {})", "this.a.splice(0, 2)",
     "this.a = this.a.filter(function (x) { return this.b })", "this.a = this.a.filter(x = > x)",

@@ -66,10 +66,8 @@ async def put_numbers(desk: Desk, count: int, **members: object) -> None:
     ],
 )
 def test_batches_give_the_response_of_the_general_path(desk: Run, text: str) -> None:
-    varying = TIMES
     if "isEarly" in text:
         text = f"{DATE_FUNCTION} {text}"
-        varying = TIMES | {"ResultEtag": 0}  # it depends on the time
     text = FUNCTIONS + text
 
     async def body(desk: Desk) -> None:
@@ -78,8 +76,8 @@ def test_batches_give_the_response_of_the_general_path(desk: Run, text: str) -> 
             parameters = {"first": first, "least": least}
             general = await desk.ask(text, flags=GENERAL, p=parameters)
             in_thread = await run_in_thread(desk, text, **parameters)
-            assert json.loads(in_thread.body) | varying == general | varying
-            assert run_prepared(desk, text, **parameters) | varying == general | varying
+            assert json.loads(in_thread.body) | TIMES == general | TIMES
+            assert run_prepared(desk, text, **parameters) | TIMES == general | TIMES
 
     desk(body)
 

@@ -22,6 +22,9 @@ Run = Any
         ("from Calls as c select { Age: Date.now() - Date.parse(c.At) }", 200),
         ("declare function age(c) { return { Age: new Date() - c.At } } from Calls as c select age(c)", 200),
         ("from Calls as c select { Dice: Math.random() }", 200),
+        ("declare function at() { var D = Date; return { At: new D() } } from Calls select at()", 200),
+        ("from Calls as c select { Id: crypto.randomUUID() }", 200),
+        ("from Calls as c select { At: new Date(c.At) /* not new Date() */ }", 304),
     ],
 )
 def test_an_answer_that_moves_by_itself_is_given_again(desk: Run, text: str, status: int) -> None:

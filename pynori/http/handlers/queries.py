@@ -46,6 +46,7 @@ from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.save_waits import Waits
 from pynori.queries import by_query
+from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import fields_of
 from pynori.queries.plan.planner import explanation
 from pynori.queries.prepared import streams
@@ -54,7 +55,7 @@ from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, param
 from pynori.queries.results import tables
 from pynori.queries.results.execution import Execution
 from pynori.queries.running import as_json
-from pynori.queries.service import PlannedQuery, parsed, plan_query, reads_cluster_state
+from pynori.queries.service import PlannedQuery, parsed, plan_query
 from pynori.queries.threads import gather, leave_the_loop, threaded
 from pynori.runtime.time.clock import wire_time
 from pynori.runtime.time.durations import timespan_ms

@@ -21,9 +21,10 @@ from pynori.http.sharding.orchestrator import Orchestrator
 from pynori.http.sharding.query_parts import QueryParts
 from pynori.http.sharding.query_responses import closing_query, open_query, respond
 from pynori.http.sharding.rules import HERE, Rules, by_id, own
+from pynori.queries.dependencies import is_volatile
 from pynori.queries.request import QueryRequest
 from pynori.queries.results import tables
-from pynori.queries.service import is_volatile, parsed
+from pynori.queries.service import parsed
 from pynori.runtime.scheduling import gil
 from pynori.server.server import Server
 
@@ -49,7 +50,7 @@ async def run_query(orchestrator: Orchestrator) -> Answer:
         return await aggregates.respond(orchestrator, asked)
     query = await open_query(orchestrator, asked)
     etag = str(query.facts.result_etag)
-    fields = etag_field(etag) + (NO_CACHE if is_volatile(asked.text) else b"")
+    fields = etag_field(etag) + (NO_CACHE if is_volatile(query.plan.query) else b"")
     if request.has_cached(etag):
         await query.aclose()
         return Response(304, fields=fields)

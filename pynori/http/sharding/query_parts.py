@@ -17,11 +17,12 @@ import msgspec
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, OperationCanceled, Unavailable, with_our_errors
 from pynori.http.handlers import compare_exchange
+from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import decode, encode
 from pynori.queries.plan.planner import Plan, plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.extensions import WantedExtensions
-from pynori.queries.service import PlannedQuery, parsed, plan_query, reads_cluster_state
+from pynori.queries.service import PlannedQuery, parsed, plan_query
 from pynori.queries.sharding.part import Batch, Members, Opening, Part, PartExecution, Shown
 from pynori.queries.sharding.totals import Shares, Totals
 from pynori.queries.values import Values

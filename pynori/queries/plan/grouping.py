@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import re
 from dataclasses import replace
 from typing import Final
 
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import AutoField, AutoGroup, count_field, sum_field
+from pynori.js_syntax.code import Code
+from pynori.js_syntax.tokens import NAME, PROPERTY
 from pynori.rql.ast import (
     Call,
     Expression,
@@ -27,10 +28,6 @@ AGGREGATIONS: Final = ("sum", "count")
 GROUP_FIELDS: Final = frozenset(("key", *AGGREGATIONS))
 # Matches a call of sum() with the path that its function returns, or a comment or string, which is skipped. An unclosed
 # comment or string matches to its end, so that no character is read twice.
-_SCRIPT_SUM: Final = re.compile(
-    r"""//.*|/\*[\s\S]*?(?:\*/|\Z)|'(?:[^'\\\n]|\\.)*'?|"(?:[^"\\\n]|\\.)*"?|(?<![\w$.])(?P<call>sum)\s*\("""
-    r"(?:[\s(]*(?P<name>\w+)[\s)]*=>\s*(?P=name)\.(?P<path>\w+(?:\.\w+)*)\s*\))?"
-)
 
 
 def group_key(expression: Path | Call, alias: str | None) -> AutoGroup:
@@ -115,10 +112,29 @@ def script_sums(query: Query) -> list[str]:
     """The paths that the script of `select` sums by `sum(x => x.path)`. Raises InvalidQuery for other sums."""
     if query.select is None or query.select.script is None or "sum" in declared_functions(query):
         return []
-    paths = [match["path"] for match in _SCRIPT_SUM.finditer(query.select.script.text) if match["call"]]
-    if None in paths:
+    code = Code(query.select.script.text)
+    calls = (position for position in code.positions_of(NAME) if code.has(position, "sum", "("))
+    return [_summed_path(code, call + 1) for call in calls]
+
+
+def _summed_path(code: Code, opening: int) -> str:
+    """Return the path in the arguments `(x => x.path)` that begin at a position. Raises InvalidQuery for others."""
+    position = opening + 1
+    while code.has(position, "("):
+        position += 1
+    parameter = code[position]
+    position += 1
+    while code.has(position, ")"):
+        position += 1
+    is_of_parameter = parameter.kind == NAME and code.has(position, "=>", parameter.text)
+    position += 2
+    names = []
+    while code.has(position, ".") and code[position + 1].kind == PROPERTY:
+        names.append(code[position + 1].value)
+        position += 2
+    if not (is_of_parameter and names and code.has(position, ")")):
         raise InvalidQuery("in a script, sum() takes a function that returns one field: sum(x => x.Price)")
-    return paths
+    return ".".join(names)
 
 
 def grouped_path(expression: Expression, query: Query) -> Path | None:

@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection, Iterator, Sequence
 from functools import lru_cache
 from typing import Final
 
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.tables import Definition
+from pynori.js_syntax.code import Code
+from pynori.js_syntax.tokens import NAME, PROPERTY
 from pynori.linq.lower import parse_reduce
 from pynori.rql.ast import And, Call, Expression, Literal, Path, Query, as_path, walk
 
 REDUCES_CACHED: Final = 256
 # Functions whose result for a group does not depend on the other groups, as scores and nearest neighbours do.
 _PLAIN_FUNCTIONS: Final = frozenset(("exact", "exists", "startsWith", "endsWith", "regex"))
-# The end of a reduce in JavaScript that returns an object literal without strings, patterns or a spread in it.
-_AGGREGATE: Final = re.compile(
-    r"\.\s*aggregate\s*\(\s*\(?\s*(?P<group>\w+)\s*\)?\s*=>\s*(?:\(|\{\s*return)\s*"
-    r"\{(?P<members>(?:(?!\.\.\.|//|/\*)[^'\"`\\;])*)\}\s*(?:\)|;?\s*\})\s*\)\s*;?\s*\Z"
-)
-_INNERMOST_BRACKETS: Final = re.compile(r"\([^()\[\]{}]*\)|\[[^()\[\]{}]*\]|\{[^()\[\]{}]*\}")
 
 
 def key_condition(query: Query, definition: Definition) -> Expression | None:
@@ -73,17 +68,51 @@ def _linq_key_fields(text: str, sources: tuple[tuple[str, str], ...]) -> Sequenc
     return () if reduce.keeps_rows else tuple(field.name for field in reduce.aggregates if field.kind == "key")
 
 
+@lru_cache(REDUCES_CACHED)
 def _copies_of_key(script: str) -> Sequence[str]:
     """Return the members such as `name: g.key` or `city: g.key.city` of the result of a reduce in JavaScript."""
-    match = _AGGREGATE.search(script)
-    if match is None or script.count("aggregate") > 1:
-        return []
-    members, count = match["members"], 1
-    while count:
-        members, count = _INNERMOST_BRACKETS.subn("#", members)
-    parts = [member.partition(":") for member in members.split(",")]
-    names = [name.strip() for name, _, _ in parts]
-    if any(bracket in members for bracket in "()[]{}") or len(set(names)) < len(names) or "#" in names:
-        return []
-    key = re.compile(rf"\s*{match['group']}\.key(?:\.\w+)*\s*")
-    return [name.strip() for name, _, value in parts if key.fullmatch(value)]
+    code = Code(script)
+    result = _aggregate_result(code) if code.is_certain else None
+    if result is None:
+        return ()
+    group, opening = result
+    members = code.items(opening)
+    if not all(_has_plain_name(code, member) for member in members):
+        return ()  # A spread, a computed name or an accessor may replace a copy.
+    names = [code[member.start].value for member in members]
+    if len(set(names)) < len(names):
+        return ()
+    return tuple(name for name, member in zip(names, members, strict=True) if _is_key(code, member[2:], group))
+
+
+def _aggregate_result(code: Code) -> tuple[str, int] | None:
+    """Return the parameter and the position of the object in a last call `.aggregate(g => ({ ... }))`.
+
+    The function may also be `g => { return { ... } }`. Return None for any other reduce.
+    """
+    calls = [position for position, token in enumerate(code.tokens) if token.text == "aggregate"]
+    if len(calls) != 1 or not code.has(calls[0] - 1, ".", "aggregate", "("):
+        return None
+    position = calls[0] + 2
+    has_parentheses = code.has(position, "(") and code.has(position + 2, ")")
+    group = code[position + 1 if has_parentheses else position]
+    position += 3 if has_parentheses else 1
+    if code.has(position, "=>", "(", "{"):
+        opening = position + 2
+    elif code.has(position, "=>", "{", "return", "{"):
+        opening = position + 3
+    else:
+        return None
+    rest = [token.text for token in code.tokens[code.closing(opening) + 1 :] if token.text != ";"]
+    return (group.text, opening) if rest in ([")", ")"], ["}", ")"]) else None
+
+
+def _has_plain_name(code: Code, member: range) -> bool:
+    """Return whether a member of an object literal is `name: value`, or a name alone."""
+    return code[member.start].kind == NAME and (len(member) == 1 or code.has(member.start + 1, ":"))
+
+
+def _is_key(code: Code, value: range, group: str) -> bool:
+    """Return whether a value is `group.key`, perhaps with further properties."""
+    is_path = all(code[position].text == "." or code[position].kind == PROPERTY for position in value[1:])
+    return len(value) >= 3 and is_path and code.has(value.start, group, ".", "key")

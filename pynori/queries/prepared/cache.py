@@ -38,7 +38,7 @@ from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.native import DECLINED, require
 from pynori.queries.prepared.plan import PreparedPlan
 from pynori.queries.request import QueryRequest, from_body
-from pynori.queries.service import etag_seed, time_read_by
+from pynori.queries.service import etag_seed
 from pynori.rql.optional import evaluate_tests
 from pynori.rql.parser import parse
 from pynori.runtime.scheduling.jobs import Job
@@ -255,8 +255,7 @@ class PreparedQueries(PreparedRequests):
         They are the index of the cluster's log, the time, and the configuration of time series.
         """
         raft_index_seen = self._require_cluster_values().raft_index() if plan.reads_cluster_state else 0
-        timestamp = time_read_by(plan.request.text, self._clock.now()) if plan.reads_time else ""
-        return raft_index_seen, timestamp, self._database.series_configuration
+        return raft_index_seen, plan.time_read(), self._database.series_configuration
 
     def _find_cluster_value(self, key: str) -> dict[str, Any] | None:
         return self._require_cluster_values().find(key)

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from pynori.js_syntax.facts import facts_of
 from pynori.limits import SCRIPT_SHORT_INPUT_SIZE_MAX
 from pynori.queries.json_text import encode
 from pynori.queries.match.native import require
@@ -47,9 +47,9 @@ class ScriptArguments:
     """The parameters that the sources of a script name. The constructor declines a script that reads all of them."""
 
     def __init__(self, sources: Sequence[str]) -> None:
-        text = " ".join(sources)
-        require(not re.search(r"\bargs\b", text))
-        self._names = sorted(set(re.findall(r"\$(\w+)", text)))
+        facts = facts_of(*sources)
+        require(not facts.reads_all_parameters)
+        self._names = sorted(facts.parameters)
 
     def encode(self, parameters: Mapping[str, Any], body: bytes) -> bytes:
         """Return the JSON of those parameters of a request. Decline if it is long, or not exact."""

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 from pynori_core.plans import NotNative, PreparedQuery
 
 from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX
+from pynori.queries.dependencies import is_volatile, reads_cluster_state, script_facts, time_read_by
 from pynori.queries.json_text import encode
 from pynori.queries.match.native import require, slot_of
 from pynori.queries.plan.planner import Access, plan, prefix_of_ids, selects_by_terms, way
@@ -29,7 +30,7 @@ from pynori.queries.prepared.matching import PythonMatching
 from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.projection import result_script
 from pynori.queries.results.selection import json_keys, loaded_documents, selected_fields
-from pynori.queries.service import is_volatile, parsed, reads_cluster_state, time_read_by, unranked_score
+from pynori.queries.service import parsed, unranked_score
 from pynori.queries.values import FUNCTIONS, CompareExchange, Values
 from pynori.rql.ast import (
     Call,
@@ -55,7 +56,6 @@ if TYPE_CHECKING:
     from pynori.runtime.time.clock import Clock
 
 PLAIN_NAME = re.compile(r"\w+(\[\])?")  # a part of an `include` path that the engine can follow
-NEEDS_WHOLE_REQUEST = re.compile(r"\bargs\b", re.IGNORECASE)  # a script that reads this needs more than a shape knows
 
 
 class PreparedPlan:
@@ -72,9 +72,10 @@ class PreparedPlan:
         self._computed = ComputedParameters(self._plan.query)
         query = self._computed.query
         self._query = query
-        self.is_volatile = is_volatile(request.text)
+        self.is_volatile = is_volatile(query)
         self.reads_cluster_state = reads_cluster_state(request.text)
-        self.reads_time = bool(time_read_by(request.text, clock.now()))
+        self._reads_time = bool(time_read_by(query, clock.now()))
+        self._reads_all_parameters = script_facts(query).reads_all_parameters  # more than a shape knows
         self._is_distinct = query.select is not None and query.select.distinct
         self._has_facets = selects_by_terms(query)
         self._include_paths = [include for include in query.includes if isinstance(include, Path)]
@@ -98,6 +99,10 @@ class PreparedPlan:
     def _values_for(self, parameters: dict[str, Any]) -> Values:
         """Return the values of one request, at the present time."""
         return self._computed.add_to(Values(parameters, self._clock.now(), self._compare_exchange))
+
+    def time_read(self) -> str:
+        """Return the time or date that a result depends on at present, or an empty string."""
+        return time_read_by(self._query, self._clock.now()) if self._reads_time else ""
 
     def find_index(self, indexes: Indexes) -> Index | None:
         """Return the index that serves the query at present, or None if it needs none."""
@@ -231,7 +236,7 @@ class PreparedPlan:
         require(request.projection in (ProjectionBehavior.DEFAULT, ProjectionBehavior.FROM_DOCUMENT))
         score = unranked_score(query, index)
         join = join_groups if index is not None and index.is_reduced else partial(join_documents, score)
-        may_use_engine = not (request.reads_series or NEEDS_WHOLE_REQUEST.search(request.text))
+        may_use_engine = not (request.reads_series or self._reads_all_parameters)
         if may_use_engine:
             prepared.project_by(ScriptProjection(query, script, database, join))
         try:
@@ -297,7 +302,7 @@ class PreparedPlan:
     def _row_results(self, database: Database, plans: IndexPlans | None) -> RowResults:
         from pynori.queries.prepared.rows import RowResults
 
-        require(not (self._is_distinct or NEEDS_WHOLE_REQUEST.search(self.request.text)))
+        require(not (self._is_distinct or self._reads_all_parameters))
         return RowResults(self._query, self.request, database, plans, self._clock)
 
 

@@ -13,6 +13,7 @@ import msgspec
 from pynori_core.plans import NotNative
 
 from pynori.limits import QUERY_PREPARED_SIZE_BYTES_MAX, QUERY_ROWS_BATCH
+from pynori.queries.dependencies import is_volatile
 from pynori.queries.json_text import encode
 from pynori.queries.match.loads import load_documents
 from pynori.queries.match.native import Compiler, require
@@ -33,7 +34,7 @@ from pynori.queries.results.projection import (
     projector_of,
 )
 from pynori.queries.scripts import QueryScripts
-from pynori.queries.service import FROM_DOCUMENTS, is_volatile, unranked_score
+from pynori.queries.service import FROM_DOCUMENTS, unranked_score
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
 from pynori.rql.ast import Parameter, Query, declared_functions, has_series_queries, included, walk
@@ -99,7 +100,7 @@ class RowResults:
         self._is_explained = bool(included(query, "explanations"))
         fields = () if query.select is None else query.select.fields
         selects_parameter = any(isinstance(node, Parameter) for field in fields for node in walk(field.expression))
-        self._may_keep_projector = not (selects_parameter or is_volatile(request.text))
+        self._may_keep_projector = not (selects_parameter or is_volatile(query))
         self._has_scripts = bool(declared_functions(query) or (query.select and query.select.script))
         require(not (self._has_scripts and request.reads_series))  # only the general path lets scripts read time series
         self._series = SeriesProjection(query, request, database) if has_series_queries(query) else None

@@ -6,7 +6,6 @@ metadata, beside the metadata of its document. Rows come in batches, since scrip
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import compress
 from typing import Final, Protocol
@@ -17,6 +16,7 @@ from pynori.documents.script_extensions import ANSWERS, Answers
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import count_field, sum_field
 from pynori.queries import values
+from pynori.queries.dependencies import script_facts
 from pynori.queries.json_text import (
     METADATA,
     cut,
@@ -163,12 +163,9 @@ def result_script(query: Query) -> str | None:
 
 def projected_parameters(query: Query) -> set[str]:
     """Return the names of the parameters whose values may appear in results."""
-    scripts = [declaration.script for declaration in query.declarations]
     fields = () if query.select is None else query.select.fields
-    if query.select is not None and query.select.script is not None:
-        scripts.append(query.select.script.text)
     selected = {node.name for field in fields for node in walk(field.expression) if isinstance(node, Parameter)}
-    return selected.union(re.findall(r"\$(\w+)", " ".join(scripts)))
+    return selected | script_facts(query).parameters
 
 
 def _single(selected: SelectField, query: Query, sources: Sources) -> Projector | None:

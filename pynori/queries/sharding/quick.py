@@ -21,6 +21,7 @@ from pynori_core.plans import Selection, result_etag
 
 from pynori.indexes.entries import BOOST
 from pynori.limits import QUERY_LOOP_MS_MAX, QUERY_ROWS_BATCH, QUERY_SHORT_MS, QUERY_SHORT_TEXTS
+from pynori.queries.dependencies import is_volatile
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.match.native import DECLINED, Compiler, require
@@ -29,7 +30,7 @@ from pynori.queries.plan.planner import Access, Plan, page_of, plan, selects_by_
 from pynori.queries.prepared.cache import BACKOFF_MAX, ENTRY_VALID_MS
 from pynori.queries.results.selection import selected_fields
 from pynori.queries.results.whole import END_MARK
-from pynori.queries.service import etag_seed, is_volatile, parsed
+from pynori.queries.service import etag_seed, parsed
 from pynori.queries.sharding.facts import Range, ShardNames, may_compare_as_text, ranges_in
 from pynori.queries.sharding.matching import FieldKeys, joined_keys
 from pynori.queries.sharding.part import OUTCOMES_SIZE_BYTES, Batch, Opening, Outcome, depth_of, is_eager
@@ -233,7 +234,7 @@ class _Run:
 
 def _plain_plan(request: QueryRequest, values: Values) -> Plan:
     """Plan a query that the fast path can take. Only the page of the plan depends on the request."""
-    require(not (parsed(request).when_tests or is_volatile(request.text)))
+    require(not (parsed(request).when_tests or is_volatile(parsed(request))))
     query_plan = plan(parsed(request), request, values)
     query = query_plan.query
     require(query_plan.access in (Access.INDEX, Access.AUTO_INDEX) and is_sorted_by_index(query.order_by))

@@ -29,6 +29,7 @@ from pynori.indexes.group_parts import Part, auto_parts
 from pynori.indexes.index import Index
 from pynori.indexes.progress import check_shards
 from pynori.indexes.tables import Definition, definition_from_json
+from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.json_text import encode
 from pynori.queries.match.found import Found
 from pynori.queries.match.index_source import OpenIndex
@@ -40,7 +41,7 @@ from pynori.queries.results import tallies
 from pynori.queries.results.by_terms import Answers, Finished, finished_rows
 from pynori.queries.results.execution import Execution
 from pynori.queries.results.extensions import WantedExtensions
-from pynori.queries.service import WHOLE_QUERY, PlannedQuery, Stages, reads_cluster_state
+from pynori.queries.service import WHOLE_QUERY, PlannedQuery, Stages
 from pynori.queries.sharding.totals import ROUNDS_MAX, Shares, add_up, needed_names
 from pynori.queries.threads import leave_the_loop
 from pynori.queries.timings import span, timings_of

@@ -16,10 +16,10 @@ import msgspec
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.errors import IndexDoesNotExist
 from pynori.indexes.progress import check_shards
+from pynori.queries.dependencies import reads_cluster_state
 from pynori.queries.plan.planner import Access, Plan
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest
 from pynori.queries.results.execution import Distinct, Facts, etag_number
-from pynori.queries.service import reads_cluster_state
 from pynori.queries.sharding.part import (
     GAP,
     KEYS_BATCH,
