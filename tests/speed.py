@@ -1,7 +1,8 @@
 """The pytest plugin that selects and orders tests by how they use the machine.
 
 `--group` chooses the tests with the mark `serial`, or all others. `--fast` leaves out what tests/slow.txt lists, and
-`--record-slow` writes that list.
+`--record-slow` writes that list. The tests in tests/features.py stay, whatever it says. `--changed` keeps the tests
+of what differs from main.
 
 A test function is slow when all its cases together take long. A whole file is slow when one of its fixtures is, since
 the next test of the file would pay for that fixture instead.
@@ -9,11 +10,15 @@ the next test of the file would pay for that fixture instead.
 
 import fcntl
 import gc
+import os
 from collections import Counter
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from pathlib import Path
 
 import pytest
+
+from tests.changed import Selection, changed_files, select_tests
+from tests.features import FEATURES
 
 LIST = Path(__file__).with_name("slow.txt")
 HEAD = "# What `ci/test --fast` leaves out. `ci/test --record-slow` writes this file."
@@ -52,23 +57,68 @@ def slowest(functions: Counter[str], files: set[str]) -> list[str]:
     return sorted({name for name in slow if file_of(name) not in wholly_slow_files} | wholly_slow_files | files)
 
 
-class Fast:
-    """Implements `--fast`: deselects the tests in slow.txt, the serial tests and those that need an S3 server."""
+class FastTier:
+    """The tests that are neither in slow.txt, nor serial, nor in need of an S3 server, and one test of each feature."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self) -> None:
         self._slow = set(LIST.read_text().splitlines()[1:])
-        self._files = {root / name for name in self._slow}
+        self._of_features = set(FEATURES.values())
+        self._slow_files = self._slow - {file_of(test) for test in self._of_features}
 
-    def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
-        return collection_path in self._files or None
+    def leaves_out_file(self, file: str) -> bool:
+        return file in self._slow_files
+
+    def has(self, item: pytest.Item) -> bool:
+        if item.get_closest_marker("serial") is not None or "s3_settings" in item.fixturenames:
+            return False
+        if item.nodeid in self._of_features:
+            return True
+        return function_of(item.nodeid) not in self._slow and file_of(item.nodeid) not in self._slow
+
+
+def keep_only(config: pytest.Config, items: list[pytest.Item], is_kept: Callable[[pytest.Item], bool]) -> None:
+    config.hook.pytest_deselected(items=[item for item in items if not is_kept(item)])
+    items[:] = filter(is_kept, items)
+
+
+def name_in(config: pytest.Config, path: Path) -> str:
+    """Return a path as the ids of tests begin with it."""
+    return os.path.relpath(path, config.rootpath)
+
+
+class Fast:
+    """Implements `--fast`."""
+
+    def __init__(self) -> None:
+        self._tier = FastTier()
+
+    def pytest_ignore_collect(self, collection_path: Path, config: pytest.Config) -> bool | None:
+        return self._tier.leaves_out_file(name_in(config, collection_path)) or None
 
     def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
-        def is_slow(item: pytest.Item) -> bool:
-            is_serial = item.get_closest_marker("serial") is not None
-            return is_serial or function_of(item.nodeid) in self._slow or "s3_settings" in item.fixturenames
+        keep_only(config, items, self._tier.has)
 
-        config.hook.pytest_deselected(items=[item for item in items if is_slow(item)])
-        items[:] = [item for item in items if not is_slow(item)]
+
+class Changed:
+    """Implements `--changed`: keeps the tests that `changed.py` selects."""
+
+    def __init__(self, selection: Selection) -> None:
+        self._selection = selection
+        self._tier = FastTier()
+        self._files = selection.whole | {file for file in selection.fast if not self._tier.leaves_out_file(file)}
+
+    def pytest_ignore_collect(self, collection_path: Path, config: pytest.Config) -> bool | None:
+        name = name_in(config, collection_path)
+        if collection_path.is_dir():
+            return not any(file.startswith(f"{name}/") for file in self._files) or None
+        return name not in self._files or None
+
+    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
+        def is_selected(item: pytest.Item) -> bool:
+            file = file_of(item.nodeid)
+            return file in self._selection.whole or (file in self._selection.fast and self._tier.has(item))
+
+        keep_only(config, items, is_selected)
 
 
 class Group:
@@ -88,8 +138,7 @@ class Group:
         def belongs(item: pytest.Item) -> bool:
             return (item.get_closest_marker("serial") is not None) == self._is_serial
 
-        config.hook.pytest_deselected(items=[item for item in items if not belongs(item)])
-        items[:] = [item for item in items if belongs(item)]
+        keep_only(config, items, belongs)
         items.sort(key=lambda item: not item.nodeid.startswith(LONGEST))
 
 
@@ -144,6 +193,7 @@ def pytest_make_collect_report(
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--group", choices=["parallel", "serial"], help="run only the tests without or with `serial`")
     parser.addoption("--fast", action="store_true", help="leave out the tests in tests/slow.txt")
+    parser.addoption("--changed", action="store_true", help="run only the tests of what differs from main")
     parser.addoption("--record-slow", action="store_true", help="write tests/slow.txt from the times of this run")
 
 
@@ -152,6 +202,8 @@ def pytest_configure(config: pytest.Config) -> None:
     if group is not None:
         config.pluginmanager.register(Group(is_serial=group == "serial"))
     if config.getoption("fast"):
-        config.pluginmanager.register(Fast(config.rootpath))
+        config.pluginmanager.register(Fast())
+    if config.getoption("changed"):
+        config.pluginmanager.register(Changed(select_tests(config.rootpath, changed_files(config.rootpath))))
     if config.getoption("record_slow") and group != "serial" and not hasattr(config, "workerinput"):
         config.pluginmanager.register(Recorder())

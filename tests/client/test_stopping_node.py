@@ -8,9 +8,7 @@ import pynori
 from pynori.errors import OutcomeNotKnown
 from pynori.http.handlers import request_ids
 from tests.api.relay import Relay
-from tests.api.test_cluster import cluster, made_on, relays  # noqa: F401
-
-# ruff: noqa: F811
+from tests.client.databases import made_on
 
 
 @pytest.mark.parametrize("is_stored", [True, False])

@@ -1,77 +1,18 @@
 """The client before three nodes, each behind a relay: discovery, failover, balance, cache, and lost answers."""
 
-import asyncio
-import itertools
 import os
 import threading
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-import uvloop
 
 import pynori
 from pynori import errors
-from pynori.client.http import HttpClient
 from pynori.replication.outgoing import OutgoingLink
-from pynori.runtime.scheduling.loop_thread import LoopThread
 from tests.api.relay import Relay
-from tests.cluster.cluster_of_nodes import Cluster, roles
+from tests.client.databases import call, has, made_on
 from tests.embed.test_fork import in_child
 from tests.waiting import until, wait_until
-
-NAMES = (f"db{number}" for number in itertools.count())
-
-
-@pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Relay]]:
-    thread, relays = LoopThread("cluster", uvloop.new_event_loop()), [Relay() for _ in "ABC"]
-    nodes = Cluster(tmp_path_factory.mktemp("cluster"), {"run_in_memory": True})
-
-    async def start() -> None:
-        for relay in relays:
-            node = await nodes.add()
-            await relay.start(node.port)
-            node.server.announce(relay.url, "")
-        for relay in relays[1:]:
-            await nodes.nodes[0].server.nodes.add(relay.url)
-        await until(lambda: all(len(roles(node, "Members")) == 3 for node in nodes.nodes), 60)
-
-    async def stop() -> None:
-        await nodes.close()
-        for relay in relays:
-            relay.server.close()
-        rest = asyncio.all_tasks() - {asyncio.current_task()}
-        await asyncio.gather(*(task for task in rest if task.cancel()), return_exceptions=True)
-
-    thread.run(start())
-    yield relays
-    thread.run(stop())
-    thread.close()
-
-
-@pytest.fixture
-def relays(cluster: list[Relay]) -> list[Relay]:
-    for relay in cluster:
-        relay.__init__()
-    return cluster
-
-
-def call(relay: Relay, method: str, path: str, value: object = None) -> None:
-    with HttpClient(relay.url) as client:
-        client.call(method, path, value)
-
-
-def made_on(relay: Relay, members: str) -> str:
-    """The address of a new database on some nodes, in a fixed order."""
-    name = next(NAMES)
-    call(relay, "PUT", f"/admin/databases?name={name}", {"DatabaseName": name, "Topology": {"Members": list(members)}})
-    return f"{relay.url}/{name}"
-
-
-def has(relay: Relay, db: pynori.Database, text: bytes) -> bool:
-    with HttpClient(relay.url) as client:
-        return text in client.request("GET", f"/databases/{db.name}/streams/docs")
 
 
 def test_discovery(relays: list[Relay], dead_url: str, tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from pynori.config.page import LIMITS, page
 from pynori.config.sources import variable_of
 from pynori.errors import BadSetting
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 # Limits that an error names when Pynori itself is wrong, and no request.
 INTERNAL = {"CHANNEL_FRAME_SIZE_BYTES_MAX", "RECORD_UPDATE_TRIES_MAX", "REPLICATION_WINDOW"}
 

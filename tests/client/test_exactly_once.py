@@ -6,10 +6,8 @@ import pynori
 from pynori import errors
 from pynori.client import writes
 from tests.api.relay import Relay
-from tests.api.test_cluster import cluster, has, made_on, relays  # noqa: F401
+from tests.client.databases import has, made_on
 from tests.waiting import wait_until
-
-# ruff: noqa: F811
 
 
 def test_another_member_repeats_the_first_result(relays: list[Relay]) -> None:

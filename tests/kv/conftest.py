@@ -1,0 +1,3 @@
+"""The server and the clients of tests/rpc."""
+
+from tests.rpc.conftest import kv, node, prefix, stub  # noqa: F401
