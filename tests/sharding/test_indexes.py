@@ -228,6 +228,15 @@ def test_maps_follow_compare_exchange_values(db):
         wait_until(lambda value=value: kinds(db, "Linq") == kinds(db, "Script") == {value: 3})
 
 
+def test_a_comment_about_untracked_loads_is_no_reason_for_a_refusal(pair):
+    definition = {**BY_KIND, "Maps": ["map('Things', t => ({ Kind: t.Kind /* was noTracking.load */ }))"]}
+    for db in (pair.sharded, pair.plain):
+        deploy(db, definition)
+    pair.plain.reshard("divide", shards=2)
+    for db in (pair.sharded, pair.plain):
+        assert db.ask("GET", "/indexes", name="ByKind")["Results"][0]["Maps"] == definition["Maps"]
+
+
 @pytest.mark.parametrize(
     ("definition", "reason"),
     [
@@ -236,6 +245,7 @@ def test_maps_follow_compare_exchange_values(db):
             {**BY_KIND, "Maps": [f"from t in docs.Things select new {{ Kind = NoTracking.{OWNER} }}"]},
             "without tracking",
         ),
+        ({**BY_KIND, "Maps": ["map('Things', t => ({ Kind: noTracking['load'](t.Owner).Name }))"]}, "without tracking"),
     ],
 )
 def test_indexes_that_cannot_be_right_are_refused(pair, cluster, definition, reason):

@@ -11,9 +11,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori import limits
+from pynori.cluster.commands import levels
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import find_name
-from pynori.cluster.model.shardable import index_refusals
+from pynori.cluster.model.shardable import CORRECTIONS, index_refusals
 from pynori.cluster.model.sharding import is_shard
 from pynori.errors import (
     IndexDoesNotExist,
@@ -46,8 +47,10 @@ def put(view: View, fields: Fields, index: int) -> bool:
         if current == {**definition, "Name": known}:
             return False
         name = known
-    if is_shard(record) and (reasons := index_refusals(definition)):
+    if is_shard(record) and (reasons := index_refusals(definition, fields.get(CORRECTIONS, {}))):
         raise NotSupportedInSharding(f"a sharded database cannot have this index: {'; '.join(reasons)}")
+    if CORRECTIONS in fields:
+        levels.note_level(view, levels.LEVEL_5)  # An older node would refuse the index.
     _check_output(record, name, definition)
     stored = {**definition, "Name": name}
     entry = {"Definition": stored, "Source": fields["source"], "CreatedAt": fields["created_at"]}
@@ -62,7 +65,10 @@ def put(view: View, fields: Fields, index: int) -> bool:
 
 
 def put_together(view: View, fields: Fields, index: int) -> bool:
-    """All of them or none. fields: database, definitions, source, created_at. Returns whether anything changed."""
+    """All of them or none. fields: database, definitions, source, created_at. Returns whether anything changed.
+
+    For a sharded database the fields may also have CORRECTIONS.
+    """
     changed = False
     for definition in fields["definitions"]:
         known = find_name(view.record(fields["database"])["Indexes"], definition["Name"])

@@ -15,7 +15,7 @@ from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.records import Record, group_id, instances
-from pynori.cluster.model.shardable import index_refusals
+from pynori.cluster.model.shardable import CORRECTIONS, Corrections, index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
 from pynori.errors import InvalidArgument, LimitExceeded, NotSupportedInSharding, OperationFailed, RaftConcurrency
 from pynori.runtime.reporting.commands import format_command
@@ -67,10 +67,11 @@ def add_shard(view: View, fields: Fields, index: int) -> int:
 def begin(view: View, fields: Fields, index: int) -> list[int]:
     """Add the hidden targets of a resharding, and return their numbers. An unsharded database becomes the source.
 
-    fields: database; sources, the ids of their groups; targets, new groups; bytes_per_second; at; reason.
+    fields: database; sources, the ids of their groups; targets, new groups; bytes_per_second; at; reason;
+    for a conversion perhaps CORRECTIONS.
     """
     if not view.groups(fields["database"]):
-        _convert(view, view.record(fields["database"]), index)
+        _convert(view, view.record(fields["database"]), fields.get(CORRECTIONS, {}), index)
     shard_map = _map(view, fields["database"])
     if shard_map.resharding is not None:
         raise busy_error(shard_map)
@@ -195,11 +196,15 @@ def _settings(view: View, record: Mapping[str, Any], least_number: int) -> dict[
     return {"Name": name, "Id": group_id(record), "NextNumber": next_number, "Resharding": None, "LastResharding": None}
 
 
-def _convert(view: View, record: Record, index: int) -> None:
+def _convert(view: View, record: Record, corrections: Corrections, index: int) -> None:
     """Make an unsharded database the only shard of a sharded one."""
-    reasons = [reason for definition in record["Indexes"].values() for reason in index_refusals(definition)]
+    reasons = [
+        reason for definition in record["Indexes"].values() for reason in index_refusals(definition, corrections)
+    ]
     if reasons:  # an index was added after the proposer's check
         raise NotSupportedInSharding(f"database '{record['DatabaseName']}' cannot be sharded: {'; '.join(reasons)}")
+    if corrections:
+        levels.note_level(view, levels.LEVEL_5)  # An older node would refuse the conversion.
     own = {"Number": ORIGINAL, "Buckets": [[0, sharding.BUCKET_COUNT]], "State": State.SERVING.value, "Since": index}
     settings = _settings(view, record, 0)
     view.put_record({**record, SHARD: own, SHARDED_DATABASE: settings}, index)

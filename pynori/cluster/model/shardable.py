@@ -1,20 +1,61 @@
-"""The index definitions that a sharded database cannot have."""
+"""The index definitions that a sharded database cannot have.
+
+The state machine decides this too, and all nodes must reach the same result for a log entry, whatever their versions.
+So it never reads a script: it searches the text of a definition, as version 0.3.0 does. That search also finds
+comments, and misses `noTracking['load']`. Where it is wrong, the proposer puts a correction into the command, once all
+nodes know corrections.
+"""
 
 from __future__ import annotations
 
+import hashlib
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
-_UNTRACKED_LOAD: Final = re.compile(r"\b[Nn]oTracking\s*\.\s*(?:LoadDocument|load)\b")
+from pynori.js_syntax.facts import facts_of
+
+# Whether a definition loads without tracking, by the digest of its texts. A command has them under CORRECTIONS.
+Corrections = Mapping[str, bool]
+CORRECTIONS: Final = "untracked_loads"
+
+_UNTRACKED_LOAD: Final = re.compile(r"\b[Nn]oTracking\s*\.\s*(?:LoadDocument|load)\b")  # Log entries depend on it.
 
 
-def index_refusals(definition: Mapping[str, Any]) -> list[str]:
+def index_refusals(definition: Mapping[str, Any], corrections: Corrections) -> list[str]:
     """Return why a sharded database cannot have an index."""
     reasons = []
     if definition.get("OutputReduceToCollection"):
         reasons.append("writes its results to a collection, and each shard has only a part")
-    texts = [*(definition.get("Maps") or ()), *(definition.get("AdditionalSources") or {}).values()]
-    if any(_UNTRACKED_LOAD.search(str(text)) for text in texts):
+    texts = _texts_of(definition)
+    if corrections.get(_digest(texts), _mentions_untracked_load(texts)):
         reasons.append("loads documents without tracking, so a shard cannot check that they are in the same bucket")
     return [f"the index '{definition['Name']}' {reason}" for reason in reasons]
+
+
+def find_corrections(definitions: Iterable[Mapping[str, Any]]) -> Corrections:
+    """Return the corrections for those indexes in JavaScript about which the search of their text is wrong."""
+    corrections = {}
+    for definition in definitions:
+        if not str(definition.get("Type")).startswith("JavaScript"):
+            continue
+        texts = _texts_of(definition)
+        loads_untracked = facts_of(*texts).loads_untracked
+        if loads_untracked != _mentions_untracked_load(texts):
+            corrections[_digest(texts)] = loads_untracked
+    return corrections
+
+
+def _texts_of(definition: Mapping[str, Any]) -> list[str]:
+    return [
+        str(text) for text in (*(definition.get("Maps") or ()), *(definition.get("AdditionalSources") or {}).values())
+    ]
+
+
+def _mentions_untracked_load(texts: list[str]) -> bool:
+    return any(_UNTRACKED_LOAD.search(text) for text in texts)
+
+
+def _digest(texts: list[str]) -> str:
+    """Return a digest that does not depend on the order of the texts."""
+    return hashlib.sha256("\0".join(sorted(texts)).encode(errors="surrogatepass")).hexdigest()

@@ -100,7 +100,7 @@ class ClusterState(Replica):
         self.records = DatabaseRecords(self, rand, self.supports)
         self.sharded = ShardedDatabases(self)
         self.files = InstanceFiles(self)
-        self.definitions = Definitions(self)
+        self.definitions = Definitions(self, self.supports)
         self.client_configuration = ClientConfiguration(self, self.records)
         self.certificates = Certificates(self)
         self.tokens = Tokens(self)

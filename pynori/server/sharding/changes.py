@@ -12,6 +12,7 @@ from pynori.cluster.commands.sharding import busy_error
 from pynori.cluster.model import database_topology, records, sharding, topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
+from pynori.cluster.model.shardable import CORRECTIONS, Corrections
 from pynori.cluster.model.sharding import ALL_BUCKETS, BUCKET_COUNT, Buckets, Shard, ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import (
@@ -82,7 +83,7 @@ class ShardChanges:
         factors = [topology.get("ReplicationFactor") or 0 for topology in asked["Shards"].values() if topology]
         ids = (base64_id(self._rand), base64_id(self._rand))
         complete = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
-        check_shardable(complete)
+        check_shardable(complete, await self._corrections_for(complete))
         groups = await self._empty_groups(complete, max(replication_factor, *factors, 1), wanted, ())
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index, _ = await self._state.sharded.propose("create", record=complete, groups=numbered)
@@ -125,7 +126,7 @@ class ShardChanges:
         if (shard_map := self._state.sharded.get(name)) is not None:
             sources = list(shard_map.all_shards())
         else:
-            sources = [self._as_only_shard(name)]
+            sources = [await self._as_only_shard(name)]
             await check_loads(self._state.records.shared(name), self._databases, self._state.node_tag)
         wanted = [(buckets, ()) for buckets in sharding.divide(ALL_BUCKETS, shard_count)]
         return Change(name, sources, wanted, f"into {shard_count} shards", replication_factor)
@@ -195,6 +196,7 @@ class ShardChanges:
         """Begin a resharding, and return its id."""
         change = plan.change
         record = self._state.records.shared(change.sources[0].name)
+        corrections = {} if sharding.is_shard(record) else await self._corrections_for(record)
         index, _ = await self._state.sharded.propose(
             "begin",
             database=change.name,
@@ -203,6 +205,7 @@ class ShardChanges:
             bytes_per_second=bytes_per_second,
             at=wire_time(self._clock.now()),
             reason=change.reason,
+            **({CORRECTIONS: corrections} if corrections else {}),
         )
         return index
 
@@ -254,15 +257,18 @@ class ShardChanges:
         await self._databases.catch_up(name)
         return self._state.sharded.find(name)
 
-    def _as_only_shard(self, name: str) -> Shard:
+    async def _as_only_shard(self, name: str) -> Shard:
         """Describe an unsharded database as the source of its conversion. Raises why it cannot be converted."""
         record = None if sharding.SEPARATOR in name else self._state.records.get(name)
         if record is None:
             raise NamedDatabaseDoesNotExist(name)
-        check_shardable(record)
+        check_shardable(record, await self._corrections_for(record))
         group_id = records.group_id(record)
         state = sharding.State.SERVING
         return Shard(record["DatabaseName"], sharding.ORIGINAL, group_id, ALL_BUCKETS, state, record["Topology"])
+
+    async def _corrections_for(self, record: Mapping[str, Any]) -> Corrections:
+        return await self._state.definitions.corrections_for(record["Indexes"].values())
 
     async def require_upgrade(self) -> None:
         if not await self._state.supports(levels.LEVEL):

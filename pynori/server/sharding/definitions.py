@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing
 from typing import Any, Final
 
-from pynori.cluster.model.shardable import index_refusals
+from pynori.cluster.model.shardable import Corrections, index_refusals
 from pynori.documents.database import Database
 from pynori.errors import NotSupportedInSharding, OperationFailed
 from pynori.indexes.extension_feeder import ExtensionFeeder, owner_of
@@ -19,9 +19,10 @@ from pynori.server.tasks.sharding import task_refusals
 INDEX_WAIT_S: Final = 15.0  # for an index that loads documents, before a conversion
 
 
-def check_shardable(record: Mapping[str, Any]) -> None:
+def check_shardable(record: Mapping[str, Any], corrections: Corrections) -> None:
     """Raise NotSupportedInSharding, which lists all definitions of a record that a sharded database cannot have."""
-    reasons = [reason for definition in record["Indexes"].values() for reason in index_refusals(definition)]
+    indexes = record["Indexes"].values()
+    reasons = [reason for definition in indexes for reason in index_refusals(definition, corrections)]
     _refuse(record, reasons + task_refusals(record))
 
 
