@@ -78,7 +78,7 @@ class DatabaseFiles:
         if path is not None and (path.exists() or not (may_make or was_forgotten)):
             if self.has_unsent_writes(name):
                 (path / _UNSENT).unlink()
-            return await self.copies.checked(await self._open(name, path), self.index_path(name), may_make)
+            return await self.copies.check(await self._open(name, path), self.index_path(name), may_make)
         database = await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
         try:
             if was_forgotten:

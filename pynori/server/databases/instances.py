@@ -118,7 +118,9 @@ class Instances:
         opened, failure = self._databases.look_up(key)
         if opened is not None:
             is_another = not self.is_wanted(key) or opened.group_id != self._state.records.group_id(key)
-            return is_another or opened.is_retired != opened.is_sealed or opened.group_id in self._files.copies.shared
+            return (
+                is_another or opened.is_retired != opened.is_sealed or opened.group_id in self._files.copies.set_back_to
+            )
         return self.is_wanted(key) and failure is None
 
     async def follow(self, key: str) -> None:
@@ -146,7 +148,7 @@ class Instances:
         for each in self._databases.open_databases():
             lineage = each.replication.lineage
             if lineage.is_set_back and each.database.directory is not None and not self._databases.has_turn(each.name):
-                self._files.copies.shared[each.group_id] = lineage.accepted
+                self._files.copies.set_back_to[each.group_id] = lineage.accepted
                 self._tasks.start(f"new id of {each.name}", self.follow(each.name.lower()))
 
     # ------------------------------------------------------------ one instance; the turn is the caller's

@@ -120,7 +120,7 @@ MUTANTS = {
     ),
     "an old copy keeps its id": one(
         "pynori.server.databases.old_copies",
-        "if not silent or (origin is Origin.SAME and not needs_witness):", "if True:",
+        "if not comparison.missing or age is FileAge.CURRENT:", "if True:",
     ),
     "an old copy keeps what was deleted": one(
         "pynori.server.parts.replication", "        if not isinstance(purged, int) or", "        if True or",

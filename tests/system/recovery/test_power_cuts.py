@@ -18,7 +18,7 @@ from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import cluster_state
 from pynori.runtime.reporting.problems import Severity
 from pynori.server import health
-from pynori.server.databases import old_copies
+from pynori.server.databases import new_ids
 from tests.backup.test_tasks import ask
 from tests.cluster.cluster_of_nodes import run
 from tests.cluster.test_old_copies import are_equal, roll_back, take_copy, told
@@ -118,11 +118,11 @@ def test_a_rollback_is_noticed_in_a_power_cut_and_waits_for_space(tmp_path, monk
         await a.stop()
         await roll_back(cluster, b, copy)
         reboot_machines(monkeypatch)
-        monkeypatch.setattr(old_copies, "disk_usage", lambda path: SimpleNamespace(free=1_000))
+        monkeypatch.setattr(new_ids, "disk_usage", lambda path: SimpleNamespace(free=1_000))
         cluster.nodes.append(b)
         await asyncio.gather(a.start(), b.start())
         await until(lambda: "needs a new id" in b.server.databases.failures().get("db", ""), 60)
-        monkeypatch.setattr(old_copies, "disk_usage", shutil.disk_usage)
+        monkeypatch.setattr(new_ids, "disk_usage", shutil.disk_usage)
         await until(lambda: stored(b, "later"), 60)
         assert id_at(b) != old_id
 
