@@ -144,7 +144,8 @@ async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reform
     """Returns the shards of which no replica is left."""
     from pynori.keyvalue.disk import LsmDisk
     from pynori.keyvalue.reforming import copy_replica, make_only_voter, reach_of
-    from pynori.server.keyvalue.hosting import folder_of, forget_old_copy
+    from pynori.server.keyvalue.files import folder_of
+    from pynori.server.keyvalue.recovery import forget_old_copy
     from pynori.server.process.data_directory import SHARDS
 
     if not plan.started or not plan.keeps_shards:
@@ -174,7 +175,7 @@ async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reform
 def _shards_of(directory: Path, plan: Reformation) -> Path:
     """The folder with the shards of another node of the same cluster. Raises: InvalidArgument."""
     from pynori.cluster.consensus.store import SMALL_TABLES, Store
-    from pynori.server.keyvalue.hosting import folder_of
+    from pynori.server.keyvalue.files import folder_of
     from pynori.server.process.data_directory import SHARDS
 
     with closing(Store.open(directory / "System", key_of(directory / "System"))) as store:

@@ -34,7 +34,9 @@ from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.service import Service
 from pynori.server.keyvalue import health, metrics
-from pynori.server.keyvalue.hosting import Hosting, Surroundings, has_former_files, note_old_copy
+from pynori.server.keyvalue.files import has_former_files
+from pynori.server.keyvalue.hosting import Hosting, Surroundings
+from pynori.server.keyvalue.recovery import note_old_copy
 from pynori.server.keyvalue.schedules import Schedules
 from pynori.server.keyvalue.snapshots import Snapshots
 from pynori.server.keyvalue.table import ShardTable
@@ -178,7 +180,7 @@ class KvService(Service):
         if (hosting := self._hosting) is None:
             return False
         was_abstaining = bool(self.shards_in_doubt())
-        hosting.resume_voting()
+        hosting.recovery.resume_voting()
         self._look_at_disk(hosting)
         return was_abstaining
 
@@ -186,7 +188,7 @@ class KvService(Service):
         """Record that shards may lose writes, and resume voting. Return a warning, or an empty string."""
         if (hosting := self._hosting) is None:
             return _NOT_OPEN if self._is_behind else ""
-        warning = await hosting.accept_files()
+        warning = await hosting.recovery.accept_files()
         if hosting is not self._hosting:
             return _NOT_OPEN
         self._look_at_disk(hosting)
@@ -235,7 +237,7 @@ class KvService(Service):
             await self._keep_hosting()
             if self._hosting is not None:
                 self._look_at_serving()
-                self._hosting.look()
+                self._hosting.update_host_from_cluster_state()
                 self._look_at_disk(self._hosting)
             pause_ms = min(2 * pause_ms, limits.DISK_RECOVERY_MS_MAX) if self._failure else limits.SHARD_LOOK_MS
             await _within(self._changed, pause_ms if self._seeds.is_settled else limits.SHARD_REPORT_MS)

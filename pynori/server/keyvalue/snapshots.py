@@ -32,11 +32,11 @@ from pynori.runtime.reporting import log
 from pynori.runtime.system.extras import require_extra
 from pynori.security.keys import Key
 from pynori.server.keyvalue import snapshot_files
-from pynori.server.keyvalue.hosting import IDENTITY_LEVEL, Hosting, Surroundings
+from pynori.server.keyvalue.hosting import Hosting, Surroundings
 from pynori.server.keyvalue.reports import members_of
 from pynori.server.keyvalue.snapshot_files import ALL, SUFFIX, Reader, Summary, Writer, scope_of
 from pynori.server.keyvalue.transfers import check_shard
-from pynori.server.keyvalue.upgrade import is_upgraded, upgrade
+from pynori.server.keyvalue.upgrade import IDENTITY_LEVEL, is_upgraded, upgrade
 from pynori.server.keyvalue.waiting import Outcome
 from pynori.server.tasks.backups.definition import LOCAL, Configuration, Places
 

@@ -16,6 +16,13 @@ from pynori.errors import UpgradeRequired
 
 _ASK_S = 1.0  # for nodes that have not told their version; a lock falls back to polling within its first attempt
 
+IDENTITY_LEVEL = 4  # of the nodes that read resume tokens which name their cluster, and let a shard skip terms
+
+
+def all_know_histories(state: ClusterState) -> bool:
+    """Return whether all nodes have IDENTITY_LEVEL. One that is down counts with the level that it last told."""
+    return state.is_known_to_support(IDENTITY_LEVEL) or state.were_all_upgraded()
+
 
 def is_upgraded(state: ClusterState) -> bool:
     return keyvalue.FORMAT in state.tables["cluster"]

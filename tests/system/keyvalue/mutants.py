@@ -30,8 +30,12 @@ MUTANTS = {
         'self._node.disk.scan(group.store, b"", b"k")',
     ),
     "an old copy of the shards is trusted": Mutant(
-        "pynori.server.keyvalue.hosting",
-        (("        hosting._doubt(origin)\n", ""), ("if is_rolled_back and not self._knows_rollback:", "if False:")),
+        "pynori.server.keyvalue.recovery",
+        (
+            ("        if age is FileAge.OLD:\n            log.warn", "        if False:\n            log.warn"),
+            ("        elif age is FileAge.REBOOTED:", "        elif False:"),
+            ("if cause is Cause.OLD_FILES and self._cause_in_state is not Cause.OLD_FILES:", "if False:"),
+        ),
         "the shards open only with a majority of the cluster, which seldom leaves them a wrong one; "
         "test_an_old_copy_of_the_shards_makes_no_majority finds it",
     ),

@@ -144,8 +144,8 @@ def simulated_shards(chance: random.Random) -> Iterator[None]:
     options = {"log_size_bytes": 2_000, "log_entries_min": 4} if chance.random() < 0.5 else {}
     with (
         storage.simulated_engine(),
-        mock.patch("pynori.server.keyvalue.hosting.LsmDisk", _Disks),
-        mock.patch("pynori.server.keyvalue.hosting.HighWater", storage._HighWater),
+        mock.patch("pynori.server.keyvalue.files.LsmDisk", _Disks),
+        mock.patch("pynori.server.keyvalue.recovery.HighWater", storage._HighWater),
         mock.patch("pynori.server.keyvalue.hosting.HostOptions", lambda **given: HostOptions(**given | options)),
     ):
         yield

@@ -1,0 +1,156 @@
+"""What the key-value shards do with the verdict on their files: they do not vote while the files may be old.
+
+This module decides when the guards of the shards begin (`keyvalue/recovery_guards.py`), and lifts them for an operator.
+`cluster/recovery/DESIGN.md` compares its rules with those of the other stores.
+
+The verdict OLD has to outlast a crash, although opening the files destroys the evidence: it creates a lost folder, and
+renews the mark. So the verdict is first stored as the file `old-copy` beside the folder. That file is deleted once the
+host has stored the verdict in the shards' own files.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable
+from pathlib import Path
+
+from pynori import limits
+from pynori.cluster.consensus.vote_guard import Cause
+from pynori.cluster.recovery.file_age import FileAge, assess_closed_files, assess_files, gather_evidence
+from pynori.cluster.recovery.folder_marks import write_mark
+from pynori.cluster.recovery.high_water import HighWater
+from pynori.cluster.state import ClusterState
+from pynori.errors import PynoriError
+from pynori.keyvalue.disk import LsmDisk
+from pynori.keyvalue.host import Host
+from pynori.keyvalue.reforming import Revival, end_old_groups, is_in_doubt, reach_of
+from pynori.runtime.files.folders import sync_directory
+from pynori.runtime.reporting import log
+from pynori.runtime.time.clock import Clock
+from pynori.server.keyvalue.upgrade import all_know_histories
+
+_OLD_COPY = "old-copy"
+_OWNER = ""  # of the high-water mark. The folder's name has the raft id already.
+
+
+def open_and_assess(
+    folder: Path | None, open_disk: Callable[[], LsmDisk], has_replicas: bool, is_alone: bool
+) -> tuple[LsmDisk, FileAge]:
+    """Open the files of the shards by `open_disk`, and return them with their age. Blocks.
+
+    A node that is alone or has no replicas has promised nothing to others, and may run on a copy. But no node that has
+    replicas may take a missing folder for empty shards.
+    """
+    if folder is None:
+        return open_disk(), FileAge.CURRENT
+    evidence = gather_evidence(folder, _OWNER)
+    has_promises = has_replicas and not is_alone
+    is_lost = has_replicas and not folder.exists()
+    if is_lost or (has_promises and assess_closed_files(evidence) is FileAge.OLD):
+        note_old_copy(folder.parent)
+
+    disk = open_disk()
+    age = assess_files(evidence, disk.round_number) if has_promises else FileAge.CURRENT
+    if age is FileAge.OLD:
+        note_old_copy(folder.parent)
+    elif (folder.parent / _OLD_COPY).exists():
+        age = FileAge.OLD
+
+    disk.on_durable = HighWater(folder, _OWNER).note
+    write_mark(folder)
+    return disk, age
+
+
+def note_old_copy(directory: Path) -> None:
+    """Store the verdict OLD in the directory `Shards`. Blocks."""
+    directory.mkdir(exist_ok=True)
+    (directory / _OLD_COPY).touch()
+    sync_directory(directory)
+
+
+def forget_old_copy(directory: Path) -> None:
+    """Delete what `note_old_copy` has stored."""
+    (directory / _OLD_COPY).unlink(missing_ok=True)
+
+
+def settle_revived_shards(
+    disk: LsmDisk, age: FileAge, node_id: int, revived: dict[int, Revival], revived_earlier: dict[int, Revival]
+) -> None:
+    """End this node's old groups of the shards that the cluster has founded again. Blocks.
+
+    A shard is left out if it was revived before this start, and old files lack it. It may have had writes since its
+    revival, so it has to wait for its files instead of starting empty once more.
+    """
+    if age is FileAge.OLD or is_in_doubt(disk):
+        lost = {shard: term for shard, (term, _) in revived_earlier.items() if reach_of(disk, shard) is None}
+        revived = {shard: (term, replicas) for shard, (term, replicas) in revived.items() if term != lost.get(shard)}
+    end_old_groups(disk, node_id, revived)
+
+
+class ShardRecovery:
+    """Begins and lifts the guards of one host."""
+
+    def __init__(self, host: Host, folder: Path | None, state: ClusterState, clock: Clock) -> None:
+        self._host = host
+        self._folder = folder
+        self._state = state
+        self._clock = clock
+        self._cause_in_state = Cause.NONE  # why the cluster's state was guarded at the last `follow_cluster_state`
+
+    def start(self, age: FileAge, node_started_ms: float) -> None:
+        """Guard the shards of a host that has just opened, if its files may be old."""
+        if age is FileAge.OLD:
+            log.warn("shards", "the files of the shards were copied or lost; each shard votes when it has caught up")
+            self._host.guard_until_caught_up()
+            self._host.engine.after_sync(self._forget_old_copy)
+        elif age is FileAge.REBOOTED:
+            # The time for which the cluster's state has waited counts too.
+            waited_ms = self._clock.monotonic_ms() - node_started_ms
+            wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._state.recovery.power_cut_wait_ms())
+            self._host.guard_for(max(0.0, wait_ms))  # Also a guard that ends at once makes the shards skip terms.
+
+    def _forget_old_copy(self) -> None:
+        if self._folder is not None:
+            with contextlib.suppress(OSError):
+                forget_old_copy(self._folder.parent)
+
+    def follow_cluster_state(self) -> None:
+        """Guard the shards when the cluster's state turns out to be old, since they share its data directory."""
+        cause = self._state.driver.guard.active_cause
+        if cause is Cause.OLD_FILES and self._cause_in_state is not Cause.OLD_FILES:
+            self._host.guard_until_caught_up()
+        self._cause_in_state = cause
+
+    # ------------------------------------------------------------ for operators
+
+    def resume_voting(self) -> None:
+        """Lift the guards of all shards. If all nodes can follow, the shards at risk skip to the Unix time as term."""
+        now_s = int(self._clock.now().timestamp())
+        self._host.resume_voting(now_s if all_know_histories(self._state) else 0)
+
+    async def accept_files(self) -> str:
+        """Take the files as they are. Shards that may lose writes by this begin a new history, in a later term.
+
+        Return a warning if the new history cannot be recorded, and "" otherwise.
+        """
+        obstacle = await self._record_losses()
+        self.resume_voting()
+        if not obstacle:
+            return ""
+        warning = f"writes may be lost, and watchers are not told, so they must read their keys again: {obstacle}"
+        log.warn("shards", warning)
+        return warning
+
+    async def _record_losses(self) -> str:
+        """Have the cluster record which shards may lose writes. Return why it has not, or ""."""
+        recorded: set[int] = set()
+        # A node may fail during a proposal, which puts further shards at risk.
+        while shards := set(self._host.shards_at_risk()) - recorded:
+            if not all_know_histories(self._state):
+                return "a node may run an older version. Fencing tokens may therefore fall too."
+            try:
+                await self._state.driver.propose("shards.note_loss", {"shards": sorted(shards)})
+            except PynoriError as error:
+                return error.message
+            recorded |= shards
+        return ""
