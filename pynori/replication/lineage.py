@@ -11,6 +11,7 @@ import asyncio
 import struct
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
+from enum import Enum, auto
 from string import ascii_uppercase
 from typing import Any
 
@@ -42,6 +43,21 @@ _SET_BACK = "a receiver has changes of this instance that the instance lacks: it
 _ALL_ALIVE = b"\xff" * (ETAGS_PER_BITMAP // 8)
 
 
+class Recovery(Enum):
+    """Whether an open instance has been fed since it took a new id. Only CATCHING_UP outlasts its closing."""
+
+    NOT_NEEDED = auto()  # It was complete when it was opened.
+    CATCHING_UP = auto()  # It may lack changes that it once had, until the other members have sent everything again.
+    CAUGHT_UP = auto()  # It has been fed since it was opened.
+
+
+class IdStatus(Enum):
+    """Whether an open instance may go on sending under its present id."""
+
+    VALID = auto()
+    SET_BACK = auto()  # A receiver has another history of the id. Nothing is sent until the instance has a new one.
+
+
 class Lineage:
     """What an open instance knows of its ids, and of what has left it under the present one."""
 
@@ -49,38 +65,50 @@ class Lineage:
         self._database = database
         etags = {id: database.position(_FORMER + id) for id in counts_of(database.store.change_vector)}
         self.former: Ids = {id: etag for id, etag in etags.items() if etag and id != database.id}
-        self.is_recovering = bool(database.position(_RECOVERING))
-        self.is_renewed = self.is_recovering  # it stays so when the instance has been fed
+        self.recovery = Recovery.CATCHING_UP if database.position(_RECOVERING) else Recovery.NOT_NEEDED
+        self.id_status = IdStatus.VALID
         self.published = database.last_etag  # no receiver can have more of this id
         # Up to here the receivers know this very history. A process that resumes from a snapshot of its memory sends
         # into dead connections, so what it has merely sent proves nothing.
         self.accepted = database.last_etag
         self._unconfirmed: set[int] = set()  # the positions above that which were sent
-        self.is_set_back = False  # a receiver has another history: nothing is sent until the instance has a new id
         self.on_publish: Callable[[int], None] = lambda etag: None
         self._tell_id_tag()
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether the instance is catching up. Its hellos say so in the field `recovering`."""
+        return self.recovery is Recovery.CATCHING_UP
+
+    @property
+    def is_set_back(self) -> bool:
+        """Whether the instance has to be opened again with a new id."""
+        return self.id_status is IdStatus.SET_BACK
 
     @property
     def ids(self) -> Ids:
         return {**self.former, self._database.id: self._database.last_etag}
 
     def check(self, start: Accepted, is_sibling: bool) -> None:
-        """Look at a receiver's first message. Raises: SetBack."""
+        """Raise SetBack if a receiver's first message shows writes of the present id that this instance lacks."""
         database = self._database
-        is_foreign = start.position > self.accepted and start.position not in self._unconfirmed
-        if is_foreign or counts_of(start.vector).get(database.id, 0) > database.last_etag:
-            # Another database must not be able to make this one take id after id.
-            self.is_set_back = self.is_set_back or is_sibling or not self.is_renewed
-            raise SetBack(_SET_BACK)
+        has_unsent_position = start.position > self.accepted and start.position not in self._unconfirmed
+        has_later_etag = counts_of(start.vector).get(database.id, 0) > database.last_etag
+        if not (has_unsent_position or has_later_etag):
+            return
+        # A database outside the group must not be able to make this one take id after id.
+        if is_sibling or self.recovery is Recovery.NOT_NEEDED:
+            self.id_status = IdStatus.SET_BACK
+        raise SetBack(_SET_BACK)
 
     def note_fork(self, etag: int) -> None:
-        """A receiver has another history of the present id after this etag. Raises: SetBack."""
+        """Note that a receiver has another history of the present id after this etag, and raise SetBack."""
         self.accepted = min(self.accepted, etag)
-        self.is_set_back = True
+        self.id_status = IdStatus.SET_BACK
         raise SetBack(_SET_BACK)
 
     def publish(self, etag: int) -> None:
-        """Call before a position is sent. Raises: SetBack."""
+        """Note a position that is about to be sent, or raise SetBack if nothing may be sent."""
         if self.is_set_back:
             raise SetBack(_SET_BACK)
         self.published = max(self.published, etag)
@@ -88,16 +116,24 @@ class Lineage:
         self.on_publish(self.published)
 
     def confirm(self, etag: int) -> None:
-        """A receiver has accepted a position."""
+        """Note that a receiver has accepted a position."""
         if not self.is_set_back:
             self.accepted = max(self.accepted, etag)
             self._unconfirmed = {each for each in self._unconfirmed if each > self.accepted}
 
-    async def set_recovering(self, is_recovering: bool) -> None:
+    async def begin_recovery(self) -> None:
+        """Durably note that the instance has to be fed."""
+        await self._store_recovery(Recovery.CATCHING_UP)
+
+    async def finish_recovery(self) -> None:
+        """Durably note that the instance has been fed."""
+        await self._store_recovery(Recovery.CAUGHT_UP)
+
+    async def _store_recovery(self, recovery: Recovery) -> None:
         batch = self._database.batch()
-        batch.set_position(_RECOVERING, int(is_recovering))
+        batch.set_position(_RECOVERING, int(recovery is Recovery.CATCHING_UP))
         await self._database.submit_accepted(batch)
-        self.is_recovering = is_recovering
+        self.recovery = recovery
         self._tell_id_tag()
 
     def _tell_id_tag(self) -> None:
@@ -165,7 +201,8 @@ def _fill(old: Database, shared: int, check: Callable[[], None], store: Document
         for rows in _rows(snapshot):
             check()
             count += restore_rows(store, old.store.database_id, [(rows, _ALL_ALIVE)])
-        # Without its positions the instance is offered everything again, also what it once was to make by itself.
+        # Replication positions are not copied, so the peers send everything again. That includes cluster-wide
+        # transactions, which they had skipped because this instance applied them itself.
         positions = _POSITION + REPLICATION_POSITION.encode()
         for of_collections in (True, False):
             start = b""

@@ -203,7 +203,7 @@ class OldCopies:
 
 async def begin_recovery(database: Database) -> None:
     """Have an instance that was made again, see `was_forgotten`, fed like one that has taken a new id."""
-    await Lineage(database).set_recovering(True)
+    await Lineage(database).begin_recovery()
     _warn(database, "is newer than this node's files, and is catching up")
 
 

@@ -25,7 +25,7 @@ from pynori.parts.runner import TaskRunner
 from pynori.replication.conflicts import ConflictRules
 from pynori.replication.forks import forks_of, publish_again
 from pynori.replication.incoming import IncomingLink
-from pynori.replication.lineage import last_purged, start_position, tell_position
+from pynori.replication.lineage import Recovery, last_purged, start_position, tell_position
 from pynori.replication.missed_deletions import apply_missed_deletions
 from pynori.replication.outgoing import INTERNAL, Destination, owner_of
 from pynori.replication.replication import Replication
@@ -120,7 +120,7 @@ class DatabaseReplication(Replication, Part):
         if self.lineage.is_set_back:
             text = "a receiver has changes of this instance that it lacks: its files were rolled back to an old copy"
             found.append(Problem("old-copy", text, "It is about to get a new id."))
-        elif self.lineage.is_renewed:
+        elif self.lineage.recovery is not Recovery.NOT_NEEDED:
             text = f"this instance may have been rolled back to an old copy, and has the new id {self._database.id}"
             awaited = sorted(self._holders - self._fed_by)
             if self.lineage.is_recovering and self._fed_by and awaited and set(awaited) <= set(self._state.away()):
@@ -202,7 +202,7 @@ class DatabaseReplication(Replication, Part):
 
     async def _note_recovery(self) -> None:
         try:
-            await self.lineage.set_recovering(False)
+            await self.lineage.finish_recovery()
             log.info("replication", "this instance has caught up", db=self._database.name)
         except PynoriError:
             self._has_recovered = False  # the next batch tries again

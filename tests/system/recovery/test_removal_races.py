@@ -73,7 +73,7 @@ def test_an_instance_reports_that_it_recovers_whether_it_is_open_or_disabled(tmp
         await command(node, "database", "pause-replication", "db")
         await until(lambda: not node.server.databases.find("db").replication.incoming)
         databases = node.server.databases
-        await databases.find("db").replication.lineage.set_recovering(True)
+        await databases.find("db").replication.lineage.begin_recovery()
         assert (await databases.removal.reports.survey("db")).reports["A"].is_recovering
         await databases.set_disabled("db", True)
         assert (await databases.removal.reports.survey("db")).reports["A"].is_recovering
