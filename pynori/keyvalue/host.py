@@ -160,6 +160,10 @@ class Host:
         self._control.recovery.guard_after_reboot(wait_ms)
         self._control.flags_changed()
 
+    def after_last_guard(self, callback: Callable[[], None]) -> None:
+        """Call back when all recovery guards have ended, and their effects are durable."""
+        self._control.recovery.after_last_guard(callback)
+
     def waits_for_files(self) -> bool:
         return self._control.recovery.waits_for_files()
 

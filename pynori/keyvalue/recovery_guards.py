@@ -54,6 +54,7 @@ class RecoveryGuards:
         self._lost_at: dict[int, set[int]] = {}  # by shard, the other nodes that have lost their replicas
         self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not reported on
         self._named: set[int] = set()  # shards for which a peer's report lists this node as a member
+        self._waiting_for_end: list[Callable[[], None]] = []  # see `after_last_guard`
 
     def guard_after_reboot(self, wait_ms: float) -> None:
         """Guard all shards, and trust the files after `wait_ms` at the latest. Guards that are running stay."""
@@ -84,6 +85,13 @@ class RecoveryGuards:
             begin(self.guards[shard])
             self._roles.silence(group)
         self.sweep()
+
+    def after_last_guard(self, callback: Callable[[], None]) -> None:
+        """Call back when no shard is guarded any more, and the terms that the guards have skipped are durable."""
+        if self.guards:
+            self._waiting_for_end.append(callback)
+        else:
+            self._engine.after_sync(callback)
 
     def at_risk(self) -> list[int]:
         """Return the shards in which this node has certainly forgotten entries, which no running node may have."""
@@ -256,6 +264,8 @@ class RecoveryGuards:
             self._node.disk.batch.delete(NODE_STORE, RECOVERY_KEY)
             self._engine.touch(None)  # schedules the write of the batch
         self.cause = Cause.NONE
+        while self._waiting_for_end:
+            self._engine.after_sync(self._waiting_for_end.pop())
 
     def _members(self, shard: int) -> frozenset[int]:
         """Return this node and those that have a replica of the shard, or should have one."""

@@ -5,7 +5,8 @@ This module decides when the guards of the shards begin (`keyvalue/recovery_guar
 
 The verdict OLD has to outlast a crash, although opening the files destroys the evidence: it creates a lost folder, and
 renews the mark. So the verdict is first stored as the file `old-copy` beside the folder. That file is deleted once the
-host has stored the verdict in the shards' own files.
+host has stored the verdict in the shards' own files. The verdict REBOOTED needs no such file, because the folder keeps
+the mark of the earlier boot until the guards have ended.
 """
 
 from __future__ import annotations
@@ -57,7 +58,8 @@ def open_and_assess(
         age = FileAge.OLD
 
     disk.on_durable = HighWater(folder, _OWNER).note
-    write_mark(folder)
+    if age is not FileAge.REBOOTED:
+        write_mark(folder)
     return disk, age
 
 
@@ -108,6 +110,11 @@ class ShardRecovery:
             waited_ms = self._clock.monotonic_ms() - node_started_ms
             wait_ms = min(limits.REBOOT_VOTE_WAIT_MS - waited_ms, self._state.recovery.power_cut_wait_ms())
             self._host.guard_for(max(0.0, wait_ms))  # Also a guard that ends at once makes the shards skip terms.
+            self._host.after_last_guard(self._mark_folder)
+
+    def _mark_folder(self) -> None:
+        if self._folder is not None:
+            write_mark(self._folder)
 
     def _forget_old_copy(self) -> None:
         if self._folder is not None:

@@ -81,6 +81,33 @@ def test_two_nodes_of_three_keep_their_files_and_serve(tmp_path, monkeypatch):
     in_process.run(tmp_path, steps)
 
 
+def test_a_restart_does_not_lift_the_guards_that_a_reboot_has_given_the_shards(tmp_path, monkeypatch):
+    """Only the shards see the reboot, as when the cluster's state has caught up and they still wait for a replica."""
+    boot_id = folder_marks.boot_id
+
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        await a.put({b"key": b"value"})
+        await in_process.settled(a)
+        await until(b.replicas)
+        folder = b.kv.folder
+        await cluster.stop(c)
+        await cluster.stop(b)
+        monkeypatch.setattr(folder_marks, "boot_id", lambda path: "another boot" if path == folder else boot_id(path))
+        await cluster.start(b)
+        await until(b.kv.shards_in_doubt)
+        await cluster.stop(b)
+        await cluster.start(b)
+        await until(lambda: b.kv.folder)
+        assert b.kv.shards_in_doubt()
+
+        await cluster.start(c)
+        await until(lambda: folder_marks.read_mark(folder).origin is folder_marks.Origin.SAME)
+        assert not b.kv.shards_in_doubt()
+
+    in_process.run(tmp_path, steps)
+
+
 def test_a_power_cut_is_not_trusted_while_the_missing_node_is_older(tmp_path, monkeypatch):
     """The missing node runs an older version, so the other two wait for it, and warn once they stop waiting."""
     hello = cluster_state.ClusterState._hello
