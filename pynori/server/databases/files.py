@@ -15,7 +15,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import DocumentStore
 
 from pynori.cluster.model import change_vectors, sharding
-from pynori.cluster.recovery.folder_marks import Origin, read_mark
+from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evidence
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
@@ -157,14 +157,17 @@ class DatabaseFiles:
         try:
             database = await self._open(name, path)
             try:
-                vector, is_recovering = database.change_vector, Lineage(database).is_recovering
+                vector = database.change_vector
+                last_etag = database.last_etag
+                is_recovering = Lineage(database).is_recovering
             finally:
                 await database.close()
         except (EngineError, PynoriError, OSError) as error:
             log.warn("databases", f"the closed instance of {name} cannot be read: {error}", db=name)
             return None, False
-        mark = await asyncio.get_running_loop().run_in_executor(None, read_mark, path)
-        return vector, is_recovering or mark.origin is Origin.COPIED
+        group = self._state.records.group_id(name) if self._state.records.has(name) else ""
+        evidence = await asyncio.to_thread(gather_evidence, path, group)
+        return vector, is_recovering or assess_files(evidence, last_etag) is FileAge.OLD
 
     def has_unsent_writes(self, name: str) -> bool:
         """Return whether the folder of a deleted instance was kept for writes that the members lack."""

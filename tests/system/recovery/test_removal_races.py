@@ -10,6 +10,7 @@ from pynori.cluster.consensus.store import Store
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.hand_over import CopyReport, Delete, LastCopy, Survey, Terms, Wait, next_step
 from pynori.cluster.recovery import peer_notes
+from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import roll_call
 from pynori.errors import DiskFull, OperationFailed, OutcomeNotKnown
 from pynori.replication import forks
@@ -64,6 +65,23 @@ def test_force_does_not_count_on_an_old_copy(own_vector):
         forced(paused, True)
     if own_vector is not None:
         assert isinstance(forced(group, True), Wait)
+
+
+def test_a_disabled_instance_that_was_rolled_back_with_its_file_system_is_not_reported_as_complete(tmp_path):
+    """Its folder's mark fits, so only the high-water mark shows that it lacks writes which it has sent."""
+
+    async def steps(cluster):
+        node, _ = await cluster.of(2)
+        await create(node, "AB")
+        databases = node.server.databases
+        database = databases.find("db").database
+        folder, last_etag = database.directory, database.last_etag
+        await databases.set_disabled("db", True)
+        assert not (await databases.removal.reports.survey("db")).reports["A"].is_recovering
+        HighWater(folder, node.state.records.group_id("db")).note(last_etag + 100)
+        assert (await databases.removal.reports.survey("db")).reports["A"].is_recovering
+
+    run(tmp_path, steps)
 
 
 def test_an_instance_reports_that_it_recovers_whether_it_is_open_or_disabled(tmp_path):
