@@ -179,13 +179,15 @@ cdef void job_run(Job* job) noexcept nogil:
         job.unreadable = NULL
         damaged = job_step(job, &error) == E_CORRUPT and job.unreadable != NULL
         trash_empty(lsm)
+        if error.code != E_CLOSED and (error.code != OK or job.finished):
+            mutex_lock(&lsm.mutex)
+            job_record(job, start_us, error.code != OK)    # first, so that who hears of a failure finds it counted
+            mutex_unlock(&lsm.mutex)
         if error.code != E_CLOSED and not damaged:
             note_outcome(lsm, job.work, &error)
         mutex_lock(&lsm.mutex)
         if lsm.clock_position != clock_position:
             estimate_outdate(lsm)  # the step has judged its entries by older clocks, and no estimate has seen its files
-        if error.code != E_CLOSED and (error.code != OK or job.finished):
-            job_record(job, start_us, error.code != OK)
         if damaged:
             job_set_aside(job, &error)
         elif error.code != OK:
