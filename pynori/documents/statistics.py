@@ -82,9 +82,9 @@ class DatabaseStatistics:
 
 
 def directory_size_bytes(directory: Path) -> int:
-    """What the files of a database take on the disk."""
+    """What the files of a database take on the disk: nothing, if its folder was deleted."""
     size_bytes = 0
-    with os.scandir(directory) as entries:
+    with suppress(FileNotFoundError), os.scandir(directory) as entries:
         for entry in entries:
             with suppress(FileNotFoundError):  # the engine has renamed or removed it meanwhile
                 size_bytes += entry.stat().st_blocks * 512
