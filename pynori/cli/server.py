@@ -117,7 +117,7 @@ def _refuse_path(url: str) -> None:
         end(
             exit_codes.WRONG_USAGE,
             f"the server's URL has the path '{path}', but the command line cannot reach a server below a path. "
-            "Give the server's own address, as http://HOST:PORT.",
+            "Give the server's own address, without a path.",
         )
 
 
