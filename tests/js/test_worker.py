@@ -176,13 +176,15 @@ def test_without_exit_statuses_the_cpu_time_tells_who_is_at_fault(workers, monke
 
 
 @pytest.mark.skipif("PYNORI_VARIANT" in os.environ, reason="a sanitizer has an allocator of its own")
-def test_a_call_is_not_blamed_for_memory_that_the_system_refuses(workers) -> None:
+def test_a_call_is_not_blamed_for_memory_that_the_system_refuses() -> None:
+    """The script has the usual time, because a slow machine needs more than the fixture's to fill 30 MB."""
     program = Program("patch", ("this.n = 'x'.repeat(30000000).length",))
-    workers.define(program)
-    child = workers._idle[0]._process.pid
-    size_bytes = int(Path(f"/proc/{child}/statm").read_text().split()[0]) * resource.getpagesize()
-    resource.prlimit(child, resource.RLIMIT_AS, (size_bytes + 2**21, size_bytes + 2**21))
-    assert workers.run(program, [call(1)]) == [b'{"document":{"n":30000000}}']
+    with closing(ScriptWorkers(ScriptLimits())) as workers:
+        workers.define(program)
+        child = workers._idle[0]._process.pid
+        size_bytes = int(Path(f"/proc/{child}/statm").read_text().split()[0]) * resource.getpagesize()
+        resource.prlimit(child, resource.RLIMIT_AS, (size_bytes + 2**21, size_bytes + 2**21))
+        assert workers.run(program, [call(1)]) == [b'{"document":{"n":30000000}}']
 
 
 def test_several_threads(workers: ScriptWorkers) -> None:
