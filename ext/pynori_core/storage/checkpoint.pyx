@@ -51,6 +51,8 @@ cdef inline bint may_checkpoint(const Env* env) noexcept nogil:
 
 
 cdef void env_poison(Env* env, const ErrorDetail* cause) noexcept nogil:
+    if cause.errno_ == EIDRM:
+        stop_reads_of_damaged_file(env)
     mutex_lock(&env.mutex)
     (<Member*>env).needs_last_checkpoint = may_checkpoint(env) and calls_for_last_checkpoint(env, cause)
     if env.poison.code == OK:

@@ -6,7 +6,7 @@ short counts and interruptions; a failed sync is never asked for again.
 
 import os
 
-from libc.errno cimport EAGAIN, EDQUOT, EEXIST, EINVAL, ENOENT, ENOMEM, ENOSPC, ENOTEMPTY, EOPNOTSUPP, errno
+from libc.errno cimport EAGAIN, EDQUOT, EEXIST, EIDRM, EINVAL, ENOENT, ENOMEM, ENOSPC, ENOTEMPTY, EOPNOTSUPP, errno
 from libc.stdint cimport uint8_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.stdio cimport rename as rename_path, snprintf
@@ -128,6 +128,7 @@ cdef struct RealDisk:
 cdef struct RealFile:              # how `file_new` allocates a DiskFile
     DiskFile file
     uint64_t inode                 # that its name led to when it was opened
+    Watch watch
 
 cdef struct SplitListing:          # of one of two directories
     DiskListCallback callback
@@ -135,9 +136,18 @@ cdef struct SplitListing:          # of one of two directories
     bint of_journals
 
 
+cdef int report_loss(const char* name, int errno_value, ErrorDetail* error) noexcept nogil:
+    if error != NULL and error.code == OK:
+        error_set(error, E_IO, "files were deleted, truncated or replaced while they were open: %s", name)
+        error.errno_ = errno_value
+    return E_IO
+
+
 cdef int disk_error(ErrorDetail* error, int errno_value, const char* action, const char* name,
                     uint64_t offset) noexcept nogil:
     cdef int code = E_IO
+    if errno_value == EIDRM:
+        return report_loss(name, EIDRM, error)
     if errno_value == ENOSPC or errno_value == EDQUOT:
         code = E_DISK_FULL
     elif errno_value == ENOMEM:
@@ -201,6 +211,10 @@ cdef int disk_read_cached(DiskFile* file, void* buffer, size_t size, uint64_t of
 
 
 cdef int file_write(DiskFile* file, iovec* vectors, int count, uint64_t offset) noexcept nogil:
+    if watch_of(file).kind == WATCH_PAGES:
+        return write_pages(file, vectors, count, offset)
+    if watch_of(file).kind == WATCH_JOURNAL:
+        return write_journal(file, vectors, count, offset)
     return write_descriptor(file.descriptor, vectors, count, offset)
 
 
@@ -380,6 +394,12 @@ cdef int real_open(Disk* disk, const char* name, int flags, DiskFile** file) noe
     look_up(directory_of(real, entry), entry, &(<RealFile*>file[0]).inode, &size_bytes)
     file[0].direct = direct != 0
     file[0].durable = direct != 0 and not flags & DISK_READ_ONLY
+    if flags & DISK_READ_ONLY:
+        return 0
+    if is_journal_name(name):
+        watch_of(file[0]).kind = WATCH_JOURNAL
+    elif strcmp(name, DATA_NAME) == 0 or strcmp(name, SEALS_NAME) == 0:
+        watch_pages(file[0])
     return 0
 
 

@@ -19,7 +19,7 @@ cdef enum:
 
 cdef struct JournalFile:
     JournalFile* next
-    DiskFile* file                         # NULL for a spare, and for one that a recovery has kept
+    DiskFile* file                         # NULL for a spare
     uint64_t number
     uint64_t size_bytes
     uint64_t log_txn                       # 0, or its first record of the stores' log

@@ -1,15 +1,16 @@
-"""Keeps commits out of files that were deleted, replaced or truncated while they were open.
+"""Keeps commits out of files that were deleted, replaced, truncated or overwritten while they were open.
 
 A write to such a file succeeds, but no recovery would find it. So after its sync, and before it is published, every
 commit confirms that the next opening would find the open files: that the folder's path does not lead to another folder,
-and that the names of the data file, the seals and the needed journals still lead to them. A folder that was only moved
-takes its commits along.
+and that the names of the data file, the seals and the needed journals still lead to them, with what was written to them
+(`overwrites.pyx`). A folder that was only moved takes its commits along.
 
 - A journal that has lost its name is copied back from its descriptor, and the commit goes on. A separate folder of
   journals and its links are made again first.
 - If that is impossible, the environment takes no more writes. What was committed is still in memory, and a last
   checkpoint saves it.
-- Without its data file or seals, the environment takes no more writes and can only be read.
+- Without its data file or seals, the environment takes no more writes and can only be read. If the data file was
+  truncated or overwritten, reads fail too.
 
 The `errno` of the failure tells the last two cases apart: ENOLINK for a journal, and EIDRM for the other files.
 `confirm_files` and what it calls belong to the journal step.
@@ -23,13 +24,13 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport strlen, strncmp, strncpy
 
 from pynori_core.base cimport (
-    E_IO, OK, ErrorDetail, atomic_add64, atomic_load64, error_clear, error_set, mutex_lock, mutex_unlock,
+    OK, ErrorDetail, atomic_add64, atomic_load64, atomic_store64, error_clear, mutex_lock, mutex_unlock,
 )
 
 cdef enum FileState:
     FILE_IN_PLACE
     FILE_NAMELESS                  # deleted, moved or replaced; its descriptor still reads all of it
-    FILE_TRUNCATED
+    FILE_DAMAGED                   # truncated or overwritten
 
 cdef enum:
     RESTORE_STEP_BYTES = 1048576
@@ -55,7 +56,9 @@ cdef FileState file_state(DiskFile* file, uint64_t size_bytes) noexcept nogil:
     cdef int result = look_up(directory_of(<RealDisk*>file.disk.extra, file.name), file.name, &inode, &present_bytes)
     if result == ENOENT or (result == 0 and inode != (<RealFile*>file).inode):
         return FILE_NAMELESS
-    return FILE_TRUNCATED if result == 0 and present_bytes < size_bytes else FILE_IN_PLACE
+    if result == 0 and present_bytes < size_bytes:
+        atomic_store64(&watch_of(file).is_overwritten, 1)
+    return FILE_DAMAGED if is_overwritten(file) else FILE_IN_PLACE
 
 
 cdef bint is_folder_replaced(RealDisk* real) noexcept nogil:
@@ -112,10 +115,16 @@ cdef bint has_data_file(Env* env) noexcept nogil:
     return file_state(env.pager.file, atomic_load64(&env.pager.file_pages) << PAGE_SHIFT) == FILE_IN_PLACE
 
 
-cdef int report_loss(const DiskFile* file, int errno_value, ErrorDetail* error) noexcept nogil:
-    error_set(error, E_IO, "files were deleted, truncated or replaced while they were open: %s", file.name)
-    error.errno_ = errno_value
-    return E_IO
+cdef void stop_reads_of_damaged_file(Env* env) noexcept nogil:
+    """Make every read fail if the data file no longer holds the pages that readers would find through the map."""
+    cdef PageLoss* loss = &env.pager.loss
+    if not has_named_files(env) or not atomic_load64(&watch_of(env.pager.file).is_overwritten):
+        return
+    mutex_lock(&windows_mutex)
+    if not atomic_load64(&loss.happened):
+        report_loss(DATA_NAME, EIDRM, &loss.cause)
+        atomic_store64(&loss.happened, 1)
+    mutex_unlock(&windows_mutex)
 
 
 cdef int copy_bytes(DiskFile* source, DiskFile* target, uint64_t size_bytes) noexcept nogil:
@@ -161,7 +170,7 @@ cdef int confirm_journal(Env* env, JournalFile* entry, ErrorDetail* error) noexc
         atomic_add64(&(<Member*>env).journals_restored, 1)
         attempts += 1
         state = file_state(entry.file, entry.size_bytes)
-    return OK if state == FILE_IN_PLACE else report_loss(entry.file, ENOLINK, error)
+    return OK if state == FILE_IN_PLACE else report_loss(entry.file.name, ENOLINK, error)
 
 
 cdef int confirm_files(Env* env, ErrorDetail* error) noexcept nogil:
@@ -172,14 +181,14 @@ cdef int confirm_files(Env* env, ErrorDetail* error) noexcept nogil:
     if not has_named_files(env):
         return OK
     if not has_data_file(env):
-        return report_loss(env.pager.file, EIDRM, error)
+        return report_loss(DATA_NAME, EIDRM, error)
     if seals != NULL and file_state(seals.file, 0) != FILE_IN_PLACE:
-        return report_loss(seals.file, EIDRM, error)
+        return report_loss(SEALS_NAME, EIDRM, error)
     mutex_lock(&env.journal.mutex)
     if follow_replaced_journals(<RealDisk*>env.disk.extra):
         result = confirm_journal(env, env.journal.current, error)
     else:
-        result = report_loss(env.journal.current.file, ENOLINK, error)
+        result = report_loss(env.journal.current.file.name, ENOLINK, error)
     entry = env.journal.finished
     while entry != NULL and result == OK:
         result = confirm_journal(env, entry, error)

@@ -112,7 +112,7 @@ class FileWatch(Service):
             if writer.lost_indexes and not writer.has_vanished:
                 text = f"the files in {writer.lost_indexes[0]} were deleted, truncated or replaced while they were open"
                 problems.append(Problem("vanished-files/index", text, "Reset the index.", database=opened.name))
-        advice = "It can still be read. Back it up at once, or run `pynori database repair`."
+        advice = "If it can still be read, back it up at once. Then run `pynori database repair`, or restore a backup."
         return problems + [
             Problem("vanished-files", _vanish_text(writer), advice, severity=Severity.CRITICAL, database=opened.name)
             for opened, writer in self._writers.items()

@@ -1,0 +1,152 @@
+"""Notices that another program has written over an open file, as `cp` does when it puts an older copy back.
+
+Such a file keeps its inode, and often its size. But an older copy lacks what was written last. So a watched file
+remembers the first bytes of a recent write as a *sample*, and reads them back. A sample is given up only after it was
+found in place, so no later write can hide the loss.
+
+The data file and the seals are read from the cache, which costs a microsecond. They are checked at every commit and
+before every write. A journal is read from the disk, so its checks are spaced out to take a small share of the time.
+Until the next check, the commits that it has lost are in memory, where the last checkpoint finds them.
+"""
+
+from libc.errno cimport EIDRM, ENODATA
+from libc.stdint cimport uint8_t, uint64_t
+from libc.string cimport memcmp, memcpy
+
+from pynori_core.base cimport Mutex, atomic_load64, atomic_store64, mutex_init, mutex_lock, mutex_unlock
+
+cdef extern from * nogil:
+    """
+    #include <pthread.h>
+    static inline int pyn_mutex_try(void *mutex) { return pthread_mutex_trylock((pthread_mutex_t *)mutex) == 0; }
+    """
+    bint mutex_try "pyn_mutex_try"(Mutex* mutex) noexcept
+
+cdef enum:
+    SAMPLE_BYTES = 128             # Pages, file headers, seals and records have a hash or a sequence number in these.
+    JOURNAL_CHECK_SPACING = 64     # The pause between two checks of a journal, in durations of its quickest read.
+    JOURNAL_CHECK_PAUSE_US_MAX = 100000
+
+cdef enum WatchKind:
+    WATCH_NONE
+    WATCH_PAGES                    # the data file or the seals, which several threads write
+    WATCH_JOURNAL                  # which only the journal step writes and checks
+
+cdef struct Sample:
+    bint is_taken
+    uint64_t offset
+    uint8_t content[SAMPLE_BYTES]
+
+cdef struct Watch:
+    WatchKind kind
+    uint64_t is_overwritten        # atomic; it is never cleared
+    Mutex mutex                    # of WATCH_PAGES: held from the check before a write until its sample is taken
+    Sample expected                # what the next check reads
+    Sample latest                  # of the last write; it takes the place of `expected` after a check
+    uint64_t read_us_min           # of a journal: the quickest check so far, or 0
+    uint64_t next_check_us         # of a journal
+
+
+cdef inline Watch* watch_of(DiskFile* file) noexcept nogil:
+    return &(<RealFile*>file).watch
+
+
+cdef int read_sample(DiskFile* file, uint64_t offset, Sample* sample) noexcept nogil:
+    """Read the bytes at the start of a sector. Return 0 or an errno value."""
+    cdef uint8_t memory[SECTOR_SIZE * 2]
+    cdef uint8_t* sector = memory + (SECTOR_SIZE - (<size_t>memory & (SECTOR_SIZE - 1)))
+    cdef int result = read_descriptor(file.descriptor, sector, SECTOR_SIZE, offset)
+    sample.is_taken = result == 0
+    sample.offset = offset
+    if result == 0:
+        memcpy(sample.content, sector, SAMPLE_BYTES)
+    return result
+
+
+cdef Sample sample_of_write(const iovec* vectors, int count, uint64_t offset) noexcept nogil:
+    cdef Sample sample
+    cdef size_t size = 0
+    cdef size_t step
+    cdef int index
+    for index in range(count):
+        step = min(vectors[index].iov_len, SAMPLE_BYTES - size)
+        memcpy(sample.content + size, vectors[index].iov_base, step)
+        size += step
+    sample.is_taken = size == SAMPLE_BYTES
+    sample.offset = offset
+    return sample
+
+
+cdef void watch_pages(DiskFile* file) noexcept nogil:
+    """Begin to watch the data file or the seals. Until the first write, the start of the file is the sample."""
+    cdef Watch* watch = watch_of(file)
+    watch.kind = WATCH_PAGES
+    mutex_init(&watch.mutex)
+    read_sample(file, 0, &watch.latest)
+    watch.expected = watch.latest
+
+
+cdef void check_sample(DiskFile* file) noexcept nogil:
+    """Read the sample back, and note the result. An error of the disk proves nothing, and is met by the writes."""
+    cdef Watch* watch = watch_of(file)
+    cdef Sample present
+    cdef int result
+    if not watch.expected.is_taken:
+        return
+    result = read_sample(file, watch.expected.offset, &present)
+    if result == 0 and memcmp(present.content, watch.expected.content, SAMPLE_BYTES) == 0:
+        watch.expected = watch.latest
+    elif result == 0 or result == ENODATA:
+        atomic_store64(&watch.is_overwritten, 1)
+
+
+cdef int write_pages(DiskFile* file, iovec* vectors, int count, uint64_t offset) noexcept nogil:
+    """Write to the data file or the seals. Return EIDRM, and write nothing, if the file was overwritten."""
+    cdef Watch* watch = watch_of(file)
+    cdef int result = EIDRM
+    mutex_lock(&watch.mutex)
+    check_sample(file)
+    if not atomic_load64(&watch.is_overwritten):
+        watch.latest = sample_of_write(vectors, count, offset)
+        result = write_descriptor(file.descriptor, vectors, count, offset)
+        watch.latest.is_taken &= result == 0
+        watch.expected = watch.latest
+    mutex_unlock(&watch.mutex)
+    return result
+
+
+cdef int write_journal(DiskFile* file, iovec* vectors, int count, uint64_t offset) noexcept nogil:
+    """Write to a journal. Writes move forward, except in a restored copy, whose samples they then replace."""
+    cdef Watch* watch = watch_of(file)
+    cdef int result
+    watch.latest = sample_of_write(vectors, count, offset)
+    result = write_descriptor(file.descriptor, vectors, count, offset)
+    watch.latest.is_taken &= result == 0
+    if not watch.expected.is_taken or offset <= watch.expected.offset:
+        watch.expected = watch.latest
+    return result
+
+
+cdef void check_journal_if_due(DiskFile* file) noexcept nogil:
+    cdef Watch* watch = watch_of(file)
+    cdef uint64_t began_us = timing_now_us()
+    cdef uint64_t read_us, pause_us
+    if began_us < watch.next_check_us or not watch.expected.is_taken:
+        return
+    check_sample(file)
+    read_us = timing_now_us() - began_us + 1
+    if watch.read_us_min == 0 or read_us < watch.read_us_min:
+        watch.read_us_min = read_us
+    pause_us = min(JOURNAL_CHECK_SPACING * watch.read_us_min, <uint64_t>JOURNAL_CHECK_PAUSE_US_MAX)
+    watch.next_check_us = began_us + pause_us
+
+
+cdef bint is_overwritten(DiskFile* file) noexcept nogil:
+    """Check a watched file, for the journal step. It does not wait for a write, which has made its own check."""
+    cdef Watch* watch = watch_of(file)
+    if watch.kind == WATCH_JOURNAL:
+        check_journal_if_due(file)
+    elif watch.kind == WATCH_PAGES and mutex_try(&watch.mutex):
+        check_sample(file)
+        mutex_unlock(&watch.mutex)
+    return atomic_load64(&watch.is_overwritten) != 0

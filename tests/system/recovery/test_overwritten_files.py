@@ -1,0 +1,157 @@
+"""An older copy that is written over an open file, as by `cp`, stops the writes instead of swallowing them."""
+
+import itertools
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+from pynori_core.storage import check_open_files
+
+import pynori
+from pynori import limits
+from pynori.errors import StorageFailed
+from pynori.server.services import file_watch
+from tests.backup.test_tasks import ask
+from tests.system.keyvalue import in_process
+from tests.system.recovery.test_deleted_journals import fill_several_journals, ids_after_a_crash, journals
+from tests.system.recovery.test_slips import keys_of_problems
+from tests.system.recovery.test_together import DB, command, create
+from tests.waiting import until, wait_until
+
+LOSS = "were deleted, truncated or replaced"
+
+
+def read_files(files: list[Path]) -> dict[Path, bytes]:
+    return {file: file.read_bytes() for file in files}
+
+
+def overwrite(contents: dict[Path, bytes]) -> None:
+    """Keep the inode and the size of each file, so that only its content tells."""
+    for file, content in contents.items():
+        with file.open("r+b") as opened:
+            size_bytes = opened.seek(0, os.SEEK_END)
+            opened.seek(0)
+            opened.write(content.ljust(size_bytes, b"\0"))
+
+
+def put_until_refused(db) -> set[str]:
+    """Return the ids that were acknowledged before the loss was noticed."""
+    ids = set()
+    with pytest.raises(StorageFailed, match=LOSS):
+        for number in range(100_000):
+            ids.add(db.put(f"late/{number}", {}, collection="Late").id)
+    return ids
+
+
+@pytest.mark.parametrize("has_rolled_over", [False, True])
+def test_a_checkpoint_saves_what_an_overwritten_journal_held(tmp_path, has_rolled_over):
+    folder = tmp_path / "db"
+    with pynori.open(folder) as db:
+        db.put("early", {}, collection="Notes")
+        older = read_files(journals(folder)[-1:])
+        db.put("overwritten", {}, collection="Notes")
+        ids = {"early", "overwritten"} | (fill_several_journals(db) if has_rolled_over else set())
+        overwrite(older)
+        ids |= put_until_refused(db)
+        wait_until(lambda: ids_after_a_crash(folder, tmp_path / "copy") == ids, 30, (StorageFailed, OSError))
+    with pynori.open(folder) as db:
+        assert {document.id for document in db.scan()} == ids
+
+
+def change_by_checkpoint(db) -> None:
+    db.put("overwritten", {}, collection="Notes")
+    db.checkpoint()
+
+
+def change_by_large_commit(db) -> None:
+    """Its new pages go straight to the data file, and the file's header stays as it was."""
+    db.put("small", {}, collection="Notes")
+    db.put("overwritten", {"noise": os.urandom(2_000_000).hex()}, collection="Notes")
+
+
+@pytest.mark.parametrize("change", [change_by_checkpoint, change_by_large_commit])
+def test_an_overwritten_data_file_takes_no_write_and_gives_no_wrong_result(tmp_path, change):
+    with pynori.open(tmp_path / "db") as db:
+        db.put("early", {}, collection="Notes")
+        db.checkpoint()
+        older = read_files([tmp_path / "db/data.pynori"])
+        change(db)
+        overwrite(older)
+        with pytest.raises(StorageFailed, match=LOSS):
+            db.put("refused", {}, collection="Notes")
+        with pytest.raises(StorageFailed, match=LOSS):
+            db.get("overwritten")
+        assert check_open_files(tmp_path) == [(str(tmp_path / "db"), 0, True)]
+
+
+def test_a_copy_from_an_earlier_run_is_noticed_before_the_first_checkpoint(tmp_path):
+    with pynori.open(tmp_path / "db") as db:
+        db.put("early", {}, collection="Notes")
+    older = read_files([tmp_path / "db/data.pynori"])
+    with pynori.open(tmp_path / "db") as db:
+        db.put("overwritten", {}, collection="Notes")
+    with pynori.open(tmp_path / "db") as db:
+        overwrite(older)
+        with pytest.raises(StorageFailed, match=LOSS):
+            db.put("refused", {}, collection="Notes")
+
+
+def test_a_checkpoint_does_not_hide_that_the_data_file_was_overwritten(tmp_path):
+    data_file = tmp_path / "db/data.pynori"
+    with pynori.open(tmp_path / "db") as db:
+        older = read_files([data_file])
+        change_by_checkpoint(db)
+        db.put("pending", {}, collection="Notes")
+        overwrite(older)
+        overwritten = data_file.read_bytes()
+        with pytest.raises(StorageFailed, match=LOSS):
+            db.checkpoint()
+        with pytest.raises(StorageFailed, match=LOSS):
+            db.put("refused", {}, collection="Notes")
+    assert data_file.read_bytes() == overwritten
+
+
+@pytest.mark.parametrize("name", ["data.pynori", "seals.pynori"])
+def test_an_encrypted_database_notices_an_overwritten_file(tmp_path, name):
+    """A put that has to decrypt a page of the older copy fails there, before it reaches its commit."""
+    with pynori.open(tmp_path / "db", key=os.urandom(32)) as db:
+        older = read_files([tmp_path / "db" / name])
+        change_by_checkpoint(db)
+        overwrite(older)
+        with pytest.raises(StorageFailed, match=f"{LOSS}|fails authentication"):
+            db.put("refused", {}, collection="Notes")
+        assert check_open_files(tmp_path) == [(str(tmp_path / "db"), 0, True)]
+
+
+def test_copying_the_files_of_an_open_database_elsewhere_disturbs_nothing(tmp_path):
+    with pynori.open(tmp_path / "db") as db:
+        for number, harmless in zip(range(30), itertools.cycle([Path.touch, Path.read_bytes])):
+            db.put(f"notes/{number}", {"noise": os.urandom(20_000).hex()})
+            for file in (tmp_path / "db/data.pynori", journals(tmp_path / "db")[-1]):
+                harmless(file)
+            if number % 10 == 0:
+                db.checkpoint()
+        assert len(db) == 30
+
+
+def test_an_idle_server_reports_an_overwritten_database_and_can_delete_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(limits, "DISK_WATCH_MS", 50)
+    monkeypatch.setattr(file_watch, "LOOK_MS", 50)
+
+    async def steps(cluster):
+        (node,) = await cluster.of(1)
+        await create(node, "A")
+        await create(node, "A", "other")
+        folder = node.directory / "Databases/db"
+        shutil.copytree(folder, tmp_path / "older")
+        await ask(node, "PUT", f"{DB}/docs?id=a", {}, 201)
+        await command(node, "database", "checkpoint", "db")
+        overwrite({file: (tmp_path / "older" / file.name).read_bytes() for file in [folder / "data.pynori"]})
+        await until(lambda: "vanished-files" in keys_of_problems(node))
+        assert LOSS in (await ask(node, "GET", f"{DB}/docs?id=a", None, 500))["Message"]
+        await ask(node, "PUT", "/databases/other/docs?id=b", {}, 201)
+        await command(node, "database", "delete", "db")
+        await until(lambda: not keys_of_problems(node))
+
+    in_process.run(tmp_path, steps)
