@@ -22,9 +22,6 @@ SERVER = ROOT / "pynori"
 IMPURE = {"time", "datetime", "random", "secrets", "socket", "select", "asyncio", "threading", "os", "sys", "uuid"}
 # Libraries that are reserved for two packages. The table names those that are reserved for one.
 SHARED_LIBRARIES = {"httptools": {"http", "runtime"}, "pyarrow": {"api", "etl"}}
-# The layer of `js_syntax` follows that of `rpc`, unless the table lists it.
-RPC_LAYER = "| `rpc` | `config` | |"
-JS_SYNTAX_LAYER = "| `js_syntax` | `config` `security` `rpc` | |"
 
 
 class Layers(NamedTuple):
@@ -50,8 +47,6 @@ def read_layers(first_heading: str) -> Layers:
     library_owners = dict(SHARED_LIBRARIES)
     lower_layers: set[str] = set()
     rows = table.splitlines()[2:]
-    if RPC_LAYER in rows and "`js_syntax`" not in table:
-        rows.insert(rows.index(RPC_LAYER) + 1, JS_SYNTAX_LAYER)
     for row in rows:
         cells = [cell.strip() for cell in row.strip("|").split("|")]
         members = quoted_names(cells[0])
