@@ -169,6 +169,10 @@ cdef int disk_write(DiskFile* file, const void* buffer, size_t size, uint64_t of
 
 # Files: the same for both instances, because a memory file is a descriptor too.
 
+cdef inline Watch* watch_of(DiskFile* file) noexcept nogil:
+    return &(<RealFile*>file).watch
+
+
 cdef DiskFile* file_new(Disk* disk, const char* name, int descriptor) noexcept nogil:
     cdef DiskFile* file = <DiskFile*>calloc(1, sizeof(RealFile))
     if file == NULL:
@@ -212,9 +216,9 @@ cdef int disk_read_cached(DiskFile* file, void* buffer, size_t size, uint64_t of
 
 cdef int file_write(DiskFile* file, iovec* vectors, int count, uint64_t offset) noexcept nogil:
     if watch_of(file).kind == WATCH_PAGES:
-        return write_pages(file, vectors, count, offset)
+        return write_pages(watch_of(file), vectors, count, offset)
     if watch_of(file).kind == WATCH_JOURNAL:
-        return write_journal(file, vectors, count, offset)
+        return write_journal(watch_of(file), vectors, count, offset)
     return write_descriptor(file.descriptor, vectors, count, offset)
 
 
@@ -396,10 +400,11 @@ cdef int real_open(Disk* disk, const char* name, int flags, DiskFile** file) noe
     file[0].durable = direct != 0 and not flags & DISK_READ_ONLY
     if flags & DISK_READ_ONLY:
         return 0
+    watch_of(file[0]).descriptor = descriptor
     if is_journal_name(name):
         watch_of(file[0]).kind = WATCH_JOURNAL
     elif strcmp(name, DATA_NAME) == 0 or strcmp(name, SEALS_NAME) == 0:
-        watch_pages(file[0])
+        watch_pages(watch_of(file[0]))
     return 0
 
 

@@ -58,7 +58,7 @@ cdef FileState file_state(DiskFile* file, uint64_t size_bytes) noexcept nogil:
         return FILE_NAMELESS
     if result == 0 and present_bytes < size_bytes:
         atomic_store64(&watch_of(file).is_overwritten, 1)
-    return FILE_DAMAGED if is_overwritten(file) else FILE_IN_PLACE
+    return FILE_DAMAGED if is_overwritten(watch_of(file)) else FILE_IN_PLACE
 
 
 cdef bint is_folder_replaced(RealDisk* real) noexcept nogil:

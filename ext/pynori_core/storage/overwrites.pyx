@@ -39,6 +39,7 @@ cdef struct Sample:
 
 cdef struct Watch:
     WatchKind kind
+    int descriptor                 # of the file, which owns it
     uint64_t is_overwritten        # atomic; it is never cleared
     Mutex mutex                    # of WATCH_PAGES: held from the check before a write until its sample is taken
     Sample expected                # what the next check reads
@@ -47,15 +48,11 @@ cdef struct Watch:
     uint64_t next_check_us         # of a journal
 
 
-cdef inline Watch* watch_of(DiskFile* file) noexcept nogil:
-    return &(<RealFile*>file).watch
-
-
-cdef int read_sample(DiskFile* file, uint64_t offset, Sample* sample) noexcept nogil:
+cdef int read_sample(Watch* watch, uint64_t offset, Sample* sample) noexcept nogil:
     """Read the bytes at the start of a sector. Return 0 or an errno value."""
     cdef uint8_t memory[SECTOR_SIZE * 2]
     cdef uint8_t* sector = memory + (SECTOR_SIZE - (<size_t>memory & (SECTOR_SIZE - 1)))
-    cdef int result = read_descriptor(file.descriptor, sector, SECTOR_SIZE, offset)
+    cdef int result = read_descriptor(watch.descriptor, sector, SECTOR_SIZE, offset)
     sample.is_taken = result == 0
     sample.offset = offset
     if result == 0:
@@ -77,63 +74,58 @@ cdef Sample sample_of_write(const iovec* vectors, int count, uint64_t offset) no
     return sample
 
 
-cdef void watch_pages(DiskFile* file) noexcept nogil:
+cdef void watch_pages(Watch* watch) noexcept nogil:
     """Begin to watch the data file or the seals. Until the first write, the start of the file is the sample."""
-    cdef Watch* watch = watch_of(file)
     watch.kind = WATCH_PAGES
     mutex_init(&watch.mutex)
-    read_sample(file, 0, &watch.latest)
+    read_sample(watch, 0, &watch.latest)
     watch.expected = watch.latest
 
 
-cdef void check_sample(DiskFile* file) noexcept nogil:
+cdef void check_sample(Watch* watch) noexcept nogil:
     """Read the sample back, and note the result. An error of the disk proves nothing, and is met by the writes."""
-    cdef Watch* watch = watch_of(file)
     cdef Sample present
     cdef int result
     if not watch.expected.is_taken:
         return
-    result = read_sample(file, watch.expected.offset, &present)
+    result = read_sample(watch, watch.expected.offset, &present)
     if result == 0 and memcmp(present.content, watch.expected.content, SAMPLE_BYTES) == 0:
         watch.expected = watch.latest
     elif result == 0 or result == ENODATA:
         atomic_store64(&watch.is_overwritten, 1)
 
 
-cdef int write_pages(DiskFile* file, iovec* vectors, int count, uint64_t offset) noexcept nogil:
+cdef int write_pages(Watch* watch, iovec* vectors, int count, uint64_t offset) noexcept nogil:
     """Write to the data file or the seals. Return EIDRM, and write nothing, if the file was overwritten."""
-    cdef Watch* watch = watch_of(file)
     cdef int result = EIDRM
     mutex_lock(&watch.mutex)
-    check_sample(file)
+    check_sample(watch)
     if not atomic_load64(&watch.is_overwritten):
         watch.latest = sample_of_write(vectors, count, offset)
-        result = write_descriptor(file.descriptor, vectors, count, offset)
+        result = write_descriptor(watch.descriptor, vectors, count, offset)
         watch.latest.is_taken &= result == 0
         watch.expected = watch.latest
     mutex_unlock(&watch.mutex)
     return result
 
 
-cdef int write_journal(DiskFile* file, iovec* vectors, int count, uint64_t offset) noexcept nogil:
+cdef int write_journal(Watch* watch, iovec* vectors, int count, uint64_t offset) noexcept nogil:
     """Write to a journal. Writes move forward, except in a restored copy, whose samples they then replace."""
-    cdef Watch* watch = watch_of(file)
     cdef int result
     watch.latest = sample_of_write(vectors, count, offset)
-    result = write_descriptor(file.descriptor, vectors, count, offset)
+    result = write_descriptor(watch.descriptor, vectors, count, offset)
     watch.latest.is_taken &= result == 0
     if not watch.expected.is_taken or offset <= watch.expected.offset:
         watch.expected = watch.latest
     return result
 
 
-cdef void check_journal_if_due(DiskFile* file) noexcept nogil:
-    cdef Watch* watch = watch_of(file)
+cdef void check_journal_if_due(Watch* watch) noexcept nogil:
     cdef uint64_t began_us = timing_now_us()
     cdef uint64_t read_us, pause_us
     if began_us < watch.next_check_us or not watch.expected.is_taken:
         return
-    check_sample(file)
+    check_sample(watch)
     read_us = timing_now_us() - began_us + 1
     if watch.read_us_min == 0 or read_us < watch.read_us_min:
         watch.read_us_min = read_us
@@ -141,12 +133,11 @@ cdef void check_journal_if_due(DiskFile* file) noexcept nogil:
     watch.next_check_us = began_us + pause_us
 
 
-cdef bint is_overwritten(DiskFile* file) noexcept nogil:
+cdef bint is_overwritten(Watch* watch) noexcept nogil:
     """Check a watched file, for the journal step. It does not wait for a write, which has made its own check."""
-    cdef Watch* watch = watch_of(file)
     if watch.kind == WATCH_JOURNAL:
-        check_journal_if_due(file)
+        check_journal_if_due(watch)
     elif watch.kind == WATCH_PAGES and mutex_try(&watch.mutex):
-        check_sample(file)
+        check_sample(watch)
         mutex_unlock(&watch.mutex)
     return atomic_load64(&watch.is_overwritten) != 0
