@@ -103,7 +103,7 @@ def test_a_folder_that_cannot_be_used_is_named(tmp_path: Path) -> None:
 def test_a_directory_of_ravendb_is_refused_and_left_alone(tmp_path: Path) -> None:
     (tmp_path / "System").mkdir()
     (tmp_path / "System" / "Raven.voron").touch()
-    code, talk = failing("--data-dir", str(tmp_path))
+    code, talk = failing("--url", "127.0.0.1:0", "--data-dir", str(tmp_path))
     assert code == 78 and "holds RavenDB's files" in talk
     assert os.listdir(tmp_path) == ["System"]
 

@@ -147,6 +147,8 @@ def test_new_ids_hit_no_document() -> None:
 
 
 def test_a_patch_that_keeps_being_refused_lets_others_pass(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each request gets a group of its own. One of a refused group would lock `rate`, and be refused no more."""
+    monkeypatch.setattr("pynori.documents.prepare.PREPARE_GROUP_MS", -1)
     monkeypatch.setattr("pynori.documents.prepare.RETRY_TURN_MS", 0)
     call = Patcher._call
 
