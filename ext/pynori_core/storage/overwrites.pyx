@@ -6,7 +6,9 @@ found in place, so no later write can hide the loss.
 
 The data file and the seals are read from the cache, which costs a microsecond. They are checked at every commit and
 before every write. A journal is read from the disk, so its checks are spaced out to take a small share of the time.
-Until the next check, the commits that it has lost are in memory, where the last checkpoint finds them.
+Until the next check, the commits that it has lost are in memory, where the last checkpoint finds them. A check reads
+the record of the check before, and the last but one, since the last may have been written after the loss. So it misses
+only a copy that was both taken and put back within one pause.
 """
 
 from libc.errno cimport EIDRM, ENODATA
@@ -44,6 +46,7 @@ cdef struct Watch:
     Mutex mutex                    # of WATCH_PAGES: held from the check before a write until its sample is taken
     Sample expected                # what the next check reads
     Sample latest                  # of the last write; it takes the place of `expected` after a check
+    Sample previous                # of a journal: of the write before the last one
     uint64_t read_us_min           # of a journal: the quickest check so far, or 0
     uint64_t next_check_us         # of a journal
 
@@ -82,15 +85,18 @@ cdef void watch_pages(Watch* watch) noexcept nogil:
     watch.expected = watch.latest
 
 
-cdef void check_sample(Watch* watch) noexcept nogil:
-    """Read the sample back, and note the result. An error of the disk proves nothing, and is met by the writes."""
+cdef void check_sample(Watch* watch, Sample* sample) noexcept nogil:
+    """Read a sample back, and give it up for the latest if it is in place.
+
+    An error of the disk proves nothing, and is met by the writes.
+    """
     cdef Sample present
     cdef int result
-    if not watch.expected.is_taken:
+    if not sample.is_taken:
         return
-    result = read_sample(watch, watch.expected.offset, &present)
-    if result == 0 and memcmp(present.content, watch.expected.content, SAMPLE_BYTES) == 0:
-        watch.expected = watch.latest
+    result = read_sample(watch, sample.offset, &present)
+    if result == 0 and memcmp(present.content, sample.content, SAMPLE_BYTES) == 0:
+        sample[0] = watch.latest
     elif result == 0 or result == ENODATA:
         atomic_store64(&watch.is_overwritten, 1)
 
@@ -99,7 +105,7 @@ cdef int write_pages(Watch* watch, iovec* vectors, int count, uint64_t offset) n
     """Write to the data file or the seals. Return EIDRM, and write nothing, if the file was overwritten."""
     cdef int result = EIDRM
     mutex_lock(&watch.mutex)
-    check_sample(watch)
+    check_sample(watch, &watch.expected)
     if not atomic_load64(&watch.is_overwritten):
         watch.latest = sample_of_write(vectors, count, offset)
         result = write_descriptor(watch.descriptor, vectors, count, offset)
@@ -112,6 +118,8 @@ cdef int write_pages(Watch* watch, iovec* vectors, int count, uint64_t offset) n
 cdef int write_journal(Watch* watch, iovec* vectors, int count, uint64_t offset) noexcept nogil:
     """Write to a journal. Writes move forward, except in a restored copy, whose samples they then replace."""
     cdef int result
+    watch.previous = watch.latest
+    watch.previous.is_taken &= offset > watch.previous.offset
     watch.latest = sample_of_write(vectors, count, offset)
     result = write_descriptor(watch.descriptor, vectors, count, offset)
     watch.latest.is_taken &= result == 0
@@ -125,7 +133,9 @@ cdef void check_journal_if_due(Watch* watch) noexcept nogil:
     cdef uint64_t read_us, pause_us
     if began_us < watch.next_check_us or not watch.expected.is_taken:
         return
-    check_sample(watch)
+    if watch.previous.offset != watch.expected.offset:
+        check_sample(watch, &watch.previous)
+    check_sample(watch, &watch.expected)
     read_us = timing_now_us() - began_us + 1
     if watch.read_us_min == 0 or read_us < watch.read_us_min:
         watch.read_us_min = read_us
@@ -138,6 +148,6 @@ cdef bint is_overwritten(Watch* watch) noexcept nogil:
     if watch.kind == WATCH_JOURNAL:
         check_journal_if_due(watch)
     elif watch.kind == WATCH_PAGES and mutex_try(&watch.mutex):
-        check_sample(watch)
+        check_sample(watch, &watch.expected)
         mutex_unlock(&watch.mutex)
     return atomic_load64(&watch.is_overwritten) != 0

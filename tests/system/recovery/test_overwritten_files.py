@@ -3,6 +3,7 @@
 import itertools
 import os
 import shutil
+import time
 from pathlib import Path
 
 import pytest
@@ -20,6 +21,7 @@ from tests.system.recovery.test_together import DB, command, create
 from tests.waiting import until, wait_until
 
 LOSS = "were deleted, truncated or replaced"
+JOURNAL_CHECK_PAUSE_S_MAX = 0.1
 
 
 def read_files(files: list[Path]) -> dict[Path, bytes]:
@@ -35,15 +37,6 @@ def overwrite(contents: dict[Path, bytes]) -> None:
             opened.write(content.ljust(size_bytes, b"\0"))
 
 
-def put_until_refused(db) -> set[str]:
-    """Return the ids that were acknowledged before the loss was noticed."""
-    ids = set()
-    with pytest.raises(StorageFailed, match=LOSS):
-        for number in range(100_000):
-            ids.add(db.put(f"late/{number}", {}, collection="Late").id)
-    return ids
-
-
 @pytest.mark.parametrize("has_rolled_over", [False, True])
 def test_a_checkpoint_saves_what_an_overwritten_journal_held(tmp_path, has_rolled_over):
     folder = tmp_path / "db"
@@ -52,8 +45,10 @@ def test_a_checkpoint_saves_what_an_overwritten_journal_held(tmp_path, has_rolle
         older = read_files(journals(folder)[-1:])
         db.put("overwritten", {}, collection="Notes")
         ids = {"early", "overwritten"} | (fill_several_journals(db) if has_rolled_over else set())
+        time.sleep(JOURNAL_CHECK_PAUSE_S_MAX)  # the age of the copy
         overwrite(older)
-        ids |= put_until_refused(db)
+        with pytest.raises(StorageFailed, match=LOSS):
+            db.put("refused", {}, collection="Notes")
         wait_until(lambda: ids_after_a_crash(folder, tmp_path / "copy") == ids, 30, (StorageFailed, OSError))
     with pynori.open(folder) as db:
         assert {document.id for document in db.scan()} == ids
