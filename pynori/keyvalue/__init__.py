@@ -8,5 +8,5 @@ the state machine: `commands`, `records`, `locks`, `leases`, `transactions`, `ex
 `control` (the engine's slow path), `host`;
 and what a host is given: `disk` or `memory_disk`, and `links`.
 `reforming` changes the files while no host has them.
-The steady path is `pynori_core.shards`. DESIGN.md has the rules of Raft, and FORMAT.md the bytes.
+The steady path is `pynori_core.keyvalue`. DESIGN.md has the rules of Raft, and FORMAT.md the bytes.
 """

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pynori_core.shards import shard_of
+from pynori_core.keyvalue import shard_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument, LimitExceeded, PynoriError

@@ -1,11 +1,11 @@
-"""What the engine of `pynori_core.shards` hands over to Python: everything that is not on the steady path."""
+"""What the engine of `pynori_core.keyvalue` hands over to Python: everything that is not on the steady path."""
 
 from __future__ import annotations
 
 from typing import Protocol
 
 from pynori_core.base import EngineError
-from pynori_core.shards import Call, Follower, Group, Peer
+from pynori_core.keyvalue import Call, Follower, Group, Peer
 
 
 class Callbacks(Protocol):

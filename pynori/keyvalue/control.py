@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Callable, Mapping
 
 from pynori_core.base import DiskError, EngineError, Poisoned, UnknownOutcome
-from pynori_core.shards import IS_EAGER, IS_LOW, IS_STALLED, IS_UNFIT, Call, Follower, Group, Peer
+from pynori_core.keyvalue import IS_EAGER, IS_LOW, IS_STALLED, IS_UNFIT, Call, Follower, Group, Peer
 
 from pynori import limits
 from pynori.cluster.consensus.vote_guard import Cause

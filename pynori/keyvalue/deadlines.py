@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pynori_core.shards import EMPTY
+from pynori_core.keyvalue import EMPTY
 
 from pynori import limits
 from pynori.keyvalue.node import Node

@@ -14,8 +14,8 @@ from functools import partial
 from pathlib import Path
 
 from pynori_core.base import DiskError, DiskFull, EngineError, Poisoned, UnknownOutcome
+from pynori_core.keyvalue import Syncs
 from pynori_core.lsm import Batch, Scan, Stores
-from pynori_core.shards import Syncs
 from pynori_core.storage import Env
 
 from pynori import limits

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from pynori_core.base import EngineError
-from pynori_core.shards import Group, Peer
+from pynori_core.keyvalue import Group, Peer
 
 from pynori import limits
 from pynori.cluster.consensus.wire import decode_message, encode_message

@@ -7,7 +7,7 @@ the entry when it is applied.
 from __future__ import annotations
 
 import msgspec
-from pynori_core.shards import COMMAND, EMPTY, Engine, Group
+from pynori_core.keyvalue import COMMAND, EMPTY, Engine, Group
 
 from pynori import limits
 from pynori.errors import HistoryGone

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from pynori_core.shards import GROW, READ, SHRINK, Engine, result_of
+from pynori_core.keyvalue import GROW, READ, SHRINK, Engine, result_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument, OperationFailed, PynoriError

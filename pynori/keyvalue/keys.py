@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from functools import partial
 
-from pynori_core.shards import GROW, READ, SHRINK, STALE, Result, result_of, shard_of
+from pynori_core.keyvalue import GROW, READ, SHRINK, STALE, Result, result_of, shard_of
 
 from pynori import limits
 from pynori.errors import KeyMissing, PynoriError, VersionMismatch

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from pynori_core.shards import CHANGE, Engine, Group
+from pynori_core.keyvalue import CHANGE, Engine, Group
 
 from pynori.cluster.raft.types import Compacted, Entry, EntryKind, HardState, Membership, RaftSnapshot, limit_size
 from pynori.keyvalue.node import ENTRY

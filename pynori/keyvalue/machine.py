@@ -12,7 +12,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from pynori_core.shards import EMPTY, Engine, Group
+from pynori_core.keyvalue import EMPTY, Engine, Group
 
 from pynori import limits
 from pynori.errors import HistoryGone, InvalidArgument, Unavailable

@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from functools import partial
 
 import msgspec
-from pynori_core.shards import CHANGE, IS_LOW, IS_UNFIT, Follower, Group
+from pynori_core.keyvalue import CHANGE, IS_LOW, IS_UNFIT, Follower, Group
 
 from pynori import limits
 from pynori.cluster.raft.membership import (

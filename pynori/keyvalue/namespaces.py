@@ -12,7 +12,7 @@ from hashlib import blake2b
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
-from pynori_core.shards import GROW, READ, SHRINK, STALE, Result, result_of, shard_of
+from pynori_core.keyvalue import GROW, READ, SHRINK, STALE, Result, result_of, shard_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument, KeyMissing, LeaseLost, LimitExceeded, LockLost, PynoriError, VersionMismatch

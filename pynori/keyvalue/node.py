@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 import msgspec
-from pynori_core.shards import INSPECT, IS_LOW, IS_STALLED, IS_UNFIT, Engine, Group, Peer
+from pynori_core.keyvalue import INSPECT, IS_LOW, IS_STALLED, IS_UNFIT, Engine, Group, Peer
 
 from pynori import limits
 from pynori.cluster.raft.types import Membership

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 import msgspec
-from pynori_core.shards import Group, shard_of
+from pynori_core.keyvalue import Group, shard_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument

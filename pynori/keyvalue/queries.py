@@ -10,7 +10,7 @@ from contextlib import closing
 from functools import partial
 
 from pynori_core.base import Busy
-from pynori_core.shards import Group, encode_entries, result_of
+from pynori_core.keyvalue import Group, encode_entries, result_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument

@@ -9,7 +9,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 
-from pynori_core.shards import Group, KeyState
+from pynori_core.keyvalue import Group, KeyState
 
 from pynori.keyvalue.commands import RECORD
 from pynori.keyvalue.types import Cursor, Disk, Version

@@ -21,7 +21,7 @@ import math
 from collections.abc import Callable, Mapping
 from functools import partial
 
-from pynori_core.shards import Group, Peer
+from pynori_core.keyvalue import Group, Peer
 
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS, Cause, VoteGuard
 from pynori.cluster.model.keyvalue_terms import term_after

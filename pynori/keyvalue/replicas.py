@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 from pynori_core.base import CorruptError
-from pynori_core.shards import CHANGE, Group
+from pynori_core.keyvalue import CHANGE, Group
 
 from pynori.cluster.raft.types import Membership
 from pynori.errors import CannotStart

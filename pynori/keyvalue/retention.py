@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
-from pynori_core.shards import IS_STALLED, Group
+from pynori_core.keyvalue import IS_STALLED, Group
 
 from pynori import limits
 from pynori.keyvalue.node import ENTRY, Node

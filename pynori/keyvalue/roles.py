@@ -7,7 +7,7 @@ batch at once; whoever promises something on its strength waits for the sync.
 from __future__ import annotations
 
 from pynori_core.base import EngineError, InvariantError
-from pynori_core.shards import EMPTY, IS_LOW, Follower, Group, Peer
+from pynori_core.keyvalue import EMPTY, IS_LOW, Follower, Group, Peer
 
 from pynori import limits
 from pynori.keyvalue.messages import Hint, Lost, Refusal, Stand, Wake

@@ -11,7 +11,7 @@ from __future__ import annotations
 import struct
 
 from pynori_core.base import EngineError
-from pynori_core.shards import EMPTY, GROW, IS_LOW, SHRINK, Call, Group, Peer
+from pynori_core.keyvalue import EMPTY, GROW, IS_LOW, SHRINK, Call, Group, Peer
 
 from pynori import errors, limits
 from pynori.errors import (

@@ -13,7 +13,7 @@ from math import isqrt
 from typing import NamedTuple
 
 import msgspec
-from pynori_core.shards import READ, STALE, Engine, Result, result_of, shard_of
+from pynori_core.keyvalue import READ, STALE, Engine, Result, result_of, shard_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument, PynoriError

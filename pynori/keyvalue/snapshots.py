@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pynori_core.base import EngineError
-from pynori_core.shards import IS_LOW, Follower, Group, Peer
+from pynori_core.keyvalue import IS_LOW, Follower, Group, Peer
 
 from pynori import limits
 from pynori.keyvalue.messages import Part, PartTaken, Position

@@ -13,7 +13,7 @@ from pynori import limits
 
 if TYPE_CHECKING:
     from pynori_core.base import EngineError
-    from pynori_core.shards import Engine, Group, Result
+    from pynori_core.keyvalue import Engine, Group, Result
 
 Version = tuple[int, int]  # term and index of the entry that wrote a value
 ABSENT: Version = (0, 0)  # as a condition: the key must not exist

@@ -16,7 +16,7 @@ from functools import partial
 from typing import NamedTuple
 
 import msgspec
-from pynori_core.shards import READ, STALE, Group, Peer, Result, result_of
+from pynori_core.keyvalue import READ, STALE, Group, Peer, Result, result_of
 
 from pynori import limits
 from pynori.errors import HistoryGone, InvalidArgument, Overloaded, PynoriError, RequestTimeout, Unavailable

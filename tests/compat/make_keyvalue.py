@@ -13,7 +13,7 @@ import tarfile
 import tempfile
 from pathlib import Path
 
-from pynori_core.shards import shard_of
+from pynori_core.keyvalue import shard_of
 
 from pynori.keyvalue.commands import AcquireLock, Transaction, Write
 from pynori.keyvalue.parts import OF_NAMESPACES

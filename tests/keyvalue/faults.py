@@ -6,7 +6,7 @@
 import sys
 from itertools import count
 
-from pynori_core.shards import COMMAND, GROW, READ
+from pynori_core.keyvalue import COMMAND, GROW, READ
 
 from pynori.errors import OutcomeNotKnown, PynoriError
 from pynori.keyvalue.node import ENTRY

@@ -31,8 +31,8 @@ def host(module: str, old: str, new: str, test: str) -> Mutant:
 
 
 def engine(old: str, new: str, test: str, part: str = "engine", file: str = RULES) -> Mutant:
-    """Return a bug in a .pyx file of `pynori_core.shards`, with the name of the test in `file` that must find it."""
-    return Mutant(f"pynori_core.shards.{part}", ((old, new),), test=f"{file}::{test}")
+    """Return a bug in a .pyx file of `pynori_core.keyvalue`, with the name of the test in `file` that must find it."""
+    return Mutant(f"pynori_core.keyvalue.{part}", ((old, new),), test=f"{file}::{test}")
 
 
 def shared(name: str, test: str) -> Mutant:

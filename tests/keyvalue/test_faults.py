@@ -2,7 +2,7 @@
 
 import pytest
 from pynori_core.base import CorruptError
-from pynori_core.shards import Result, shard_of
+from pynori_core.keyvalue import Result, shard_of
 
 from pynori import limits
 from pynori.errors import DiskFull, NoLeader, OperationFailed, OutcomeNotKnown, RequestTimeout

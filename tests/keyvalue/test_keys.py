@@ -1,7 +1,7 @@
 """The calls of the key-value service give the same results on every node of a simulated cluster."""
 
 import pytest
-from pynori_core.shards import Result, shard_of
+from pynori_core.keyvalue import Result, shard_of
 
 from pynori import limits
 from pynori.errors import (

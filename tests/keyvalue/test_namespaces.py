@@ -4,7 +4,7 @@ import random
 
 import pytest
 from pynori_core.base import CorruptError
-from pynori_core.shards import shard_of
+from pynori_core.keyvalue import shard_of
 
 from pynori import limits
 from pynori.errors import InvalidArgument, KeyMissing, LeaseLost, LimitExceeded, PynoriError, VersionMismatch

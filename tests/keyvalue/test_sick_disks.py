@@ -2,7 +2,7 @@
 
 import pytest
 from pynori_core.base import InvariantError
-from pynori_core.shards import Result
+from pynori_core.keyvalue import Result
 
 from pynori import limits
 from pynori.errors import DiskFull, HistoryGone, StorageFailed

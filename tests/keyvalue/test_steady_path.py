@@ -4,7 +4,7 @@ import random
 import struct
 
 import pytest
-from pynori_core.shards import Result
+from pynori_core.keyvalue import Result
 
 from pynori import limits
 from pynori.cluster.consensus.wire import encode_message

@@ -7,7 +7,7 @@ from pynori.keyvalue.callbacks import Callbacks
 from pynori.keyvalue.control import Control
 from tests.planting import ROOT
 
-PACKAGE, EXTENSION = ROOT / "pynori/keyvalue", ROOT / "ext/pynori_core/shards"
+PACKAGE, EXTENSION = ROOT / "pynori/keyvalue", ROOT / "ext/pynori_core/keyvalue"
 ROLE = {"term", "vote", "is_leader", "is_silent", "is_halted", "followers", "quorum", "lead_start", "durable"}
 LOG = {"before", "before_term", "last", "last_term", "term_start", "commit", "applied", "tail", "log_bytes"}
 PROTECTED = ROLE | LOG | {"leader", "sender", "transferee", "membership", "is_member"}

@@ -1,7 +1,7 @@
 """Watches of quiet keys outlast the truncation of their logs, and reads leave unused shards alone."""
 
 import pytest
-from pynori_core.shards import shard_of
+from pynori_core.keyvalue import shard_of
 
 from pynori.errors import HistoryGone, NoLeader
 from pynori.keyvalue.tokens import Tokens

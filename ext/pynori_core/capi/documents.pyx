@@ -226,7 +226,7 @@ cdef int open_env(const char* path, const pynori_options* given, uint32_t tag, D
     if strlen(path) + 16 > PATH_BYTES_MAX:
         error_set(error, E_INVALID, b"a path must have at most %d bytes", PATH_BYTES_MAX - 16)
         return E_INVALID
-    # What is written before the new files have taken their places would be lost (pynori/runtime/replacement.py).
+    # What is written before the new files have taken their places would be lost (runtime/files/replacement.py).
     snprintf(data_file, sizeof(data_file), b"%s/.replacing", path)
     if not options.in_memory and access(data_file, F_OK) == 0:
         error_set(error, E_BUSY, b"the replacement of the database's files was interrupted. Run pynori check on its "

@@ -18,7 +18,7 @@ from pynori.http.core.response import PACKED, Deferred, Response, etag_field, js
 from pynori.rpc.json_forms import Versioned, entry_form, text_form, version_form
 
 if TYPE_CHECKING:
-    from pynori_core.shards import Result
+    from pynori_core.keyvalue import Result
 
     from pynori.keyvalue.commands import Transaction
     from pynori.keyvalue.host import Host

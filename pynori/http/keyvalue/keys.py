@@ -6,8 +6,8 @@ from collections.abc import Callable, Sized
 from functools import partial
 from typing import Any
 
+from pynori_core.keyvalue import Result
 from pynori_core.rpc import Call
-from pynori_core.shards import Result
 
 from pynori import limits
 from pynori.errors import LimitExceeded, Overloaded, PynoriError

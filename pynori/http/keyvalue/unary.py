@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable
 from math import inf
 
+from pynori_core.keyvalue import Result
 from pynori_core.rpc import Call
-from pynori_core.shards import Result
 
 from pynori import limits
 from pynori.errors import PynoriError, RequestTimeout, Unavailable

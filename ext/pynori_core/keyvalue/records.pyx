@@ -1,4 +1,4 @@
-"""The records of a frame. Each struct holds the numbers of one kind, in the order of pynori/shards/FORMAT.md."""
+"""The records of a frame. Each struct holds the numbers of one kind, in the order of pynori/keyvalue/FORMAT.md."""
 
 from libc.stdint cimport uint64_t
 
@@ -13,7 +13,7 @@ cdef enum RecordKind:
     CONFIRMATION = 4
     CALL = 5
     RESULT = 6
-    MESSAGE = 7                     # has no numbers, and a message of `pynori.shards.messages` as its bytes
+    MESSAGE = 7                     # has no numbers, and a message of `pynori.keyvalue.messages` as its bytes
 
 # From a leader. The entries follow; without any, it only asks whether the logs agree.
 cdef struct AppendRecord:

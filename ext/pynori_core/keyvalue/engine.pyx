@@ -2,7 +2,7 @@
 
 Calls, frames and syncs only change memory. At the end of that turn of the event loop `flush` sends the frames, and
 then starts the sync, so a leader and its followers write at the same time. Whatever is not steady (another term, a log
-that differs, a lost frame, a repeated call) goes to `control`, through `pynori.shards.callbacks.Callbacks`.
+that differs, a lost frame, a repeated call) goes to `control`, through `pynori.keyvalue.callbacks.Callbacks`.
 
 No group has a timer. Frames are numbered and echoed, so a loss shows as a gap, and both sides then repeat what is open.
 

@@ -18,7 +18,7 @@ from pynori_core.base import CorruptError, InvariantError
 
 @cython.auto_pickle(False)
 cdef class Files:
-    cdef object control                     # a `pynori.shards.callbacks.Callbacks`
+    cdef object control                     # a `pynori.keyvalue.callbacks.Callbacks`
     cdef object disk, call_soon, time, flush_soon
     cdef Batch batch                        # None, as `syncs` is, unless the disk is the engine's
     cdef Syncs syncs

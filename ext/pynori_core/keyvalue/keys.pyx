@@ -1,6 +1,6 @@
 """The fast path of the state machine of keys: puts without a condition or a TTL, and gets of such keys.
 
-It serves groups whose state is a `KeyState`, and leaves everything else to `pynori.shards.machine`.
+It serves groups whose state is a `KeyState`, and leaves everything else to `pynori.keyvalue.machine`.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize

@@ -1,7 +1,7 @@
 """What a node sends: the records for each peer, collected into one frame for each turn of the event loop.
 
 Frames are numbered by their position in the stream of bytes to a peer. Each frame *echoes* the position up to which its
-sender has received, which shows losses and limits the bytes in flight. `pynori/shards/FORMAT.md` has the layout, and
+sender has received, which shows losses and limits the bytes in flight. `pynori/keyvalue/FORMAT.md` has the layout, and
 groups.pyx the fields of peers, groups and followers.
 """
 

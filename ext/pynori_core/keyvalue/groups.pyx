@@ -1,6 +1,6 @@
 """What a node knows of its peers, of each group and its followers, and of each call.
 
-The public fields are shared with `pynori.shards`. There, only `Roles` and `Replicas` change the term, vote, role,
+The public fields are shared with `pynori.keyvalue`. There, only `Roles` and `Replicas` change the term, vote, role,
 membership and log bounds of a group.
 
 Times are seconds of the event loop, unless they are called shard time: milliseconds of a clock that each group keeps.
