@@ -10,7 +10,7 @@ from click.testing import CliRunner
 import pynori
 from pynori import errors
 from pynori.cli.main import cli
-from pynori.cluster.commands.levels import LEVEL_5
+from pynori.cluster.commands.levels import Feature
 from pynori.security.tokens import token_id
 from pynori.subscriptions.definitions import imported
 from tests.access.conftest import Client, Node, audit_lines, started
@@ -59,7 +59,7 @@ def test_a_reader_cannot_empty_the_queue_of_another(node: Node, database: str) -
         (token_id(analyst.token), "refused"),
         (token_id(worker.token), "opened"),
     ]
-    assert node.server.state.used_level >= LEVEL_5
+    assert node.server.state.used_level >= Feature.SUBSCRIPTION_CONSUMERS
 
 
 @pytest.mark.parametrize("database", ["plain", "sharded"])
@@ -108,10 +108,12 @@ def test_consumers_need_every_node_upgraded(node: Node, monkeypatch: pytest.Monk
     """An older node would serve every reader. Subscriptions without consumers work beside it."""
 
     async def supports(level: int) -> bool:
-        return level < LEVEL_5
+        return level < Feature.SUBSCRIPTION_CONSUMERS
 
     monkeypatch.setattr(node.server.state, "supports", supports)
-    monkeypatch.setattr(node.server.state, "nodes_below", lambda level: ["B"] if level >= LEVEL_5 else [])
+    monkeypatch.setattr(
+        node.server.state, "nodes_below", lambda level: ["B"] if level >= Feature.SUBSCRIPTION_CONSUMERS else []
+    )
     create(node, "plain", "open")
     response = node.root.send("POST", "/databases/plain/subscriptions/update", {"Name": "open", "Consumers": ["a"]})
     assert b"Upgrade node B first" in response.read()

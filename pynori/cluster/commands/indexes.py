@@ -12,6 +12,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import find_name
 from pynori.cluster.model.shardable import CORRECTIONS, index_refusals
@@ -50,7 +51,7 @@ def put(view: View, fields: Fields, index: int) -> bool:
     if is_shard(record) and (reasons := index_refusals(definition, fields.get(CORRECTIONS, {}))):
         raise NotSupportedInSharding(f"a sharded database cannot have this index: {'; '.join(reasons)}")
     if CORRECTIONS in fields:
-        levels.note_level(view, levels.LEVEL_5)  # An older node would refuse the index.
+        levels.note_level(view, Feature.UNTRACKED_LOAD_CORRECTIONS)  # An older node would refuse the index.
     _check_output(record, name, definition)
     stored = {**definition, "Name": name}
     entry = {"Definition": stored, "Source": fields["source"], "CreatedAt": fields["created_at"]}

@@ -1,4 +1,7 @@
-"""Records in the state the highest level of the log's entries, so that no node of an earlier level is added."""
+"""The features that older versions lack, each with the level that a node needs for it.
+
+The state records the highest level of the log's entries, so that no node of an earlier level is added.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,41 @@ from typing import Final
 from pynori.cluster.commands.view import View
 from pynori.errors import OperationFailed
 
-LEVEL: Final = 4  # of version 0.3.0, the first that records its level
-LEVEL_5: Final = 5  # of version 0.4.0
-SCHEMAS_LEVEL: Final = 4  # of the nodes that enforce schemas
-KEY: Final = "level"  # in the table `cluster`
+KEY: Final = "level"  # in the table `cluster`. Version 0.3.0 is the first that records its level.
+NEWEST: Final = 5  # the level of this version
+
+
+class Feature:
+    """The first level whose nodes know each feature, for `state.supports(Feature.SCHEMAS)` and the like."""
+
+    # version 0.1.0
+    BACKUP_TASKS: Final = 2
+    DELAYED_AND_PINNED_TASKS: Final = 2
+    RESTORED_CLUSTER_TRANSACTIONS: Final = 2
+    TASK_STATUSES: Final = 2
+
+    # version 0.2.0
+    ETL: Final = 3
+    KEY_VALUE_SERVICE: Final = 3
+    MAINTENANCE: Final = 3  # moves of databases, drained nodes and paused replication
+    SUBSCRIPTIONS: Final = 3
+
+    # version 0.3.0
+    CONDITIONAL_COMMANDS: Final = 4
+    GUARDED_REMOVALS: Final = 4  # of instances, databases and nodes
+    KEY_VALUE_FORMAT_2: Final = 4  # namespaces and fair locks
+    KEY_VALUE_HISTORIES: Final = 4  # Shards may skip terms or begin a new history, and resume tokens name the cluster.
+    PARQUET_2: Final = 4
+    REBOOT_REPORTS: Final = 4  # A node tells its peers that it has rebooted, and notices a rollback of its files.
+    SCHEMAS: Final = 4
+    SHARDING: Final = 4
+    TASK_TAKEOVER: Final = 4  # from a node that is silent
+    TOKENS: Final = 4
+
+    # version 0.4.0
+    CHECKED_TRANSACTIONS: Final = 5
+    SUBSCRIPTION_CONSUMERS: Final = 5
+    UNTRACKED_LOAD_CORRECTIONS: Final = 5
 
 
 def check_newcomer(used_level: int, level: int, url: str) -> None:
@@ -19,7 +53,7 @@ def check_newcomer(used_level: int, level: int, url: str) -> None:
         raise OperationFailed(f"the node at {url} runs an older version than this cluster. Upgrade it first.")
 
 
-def note_level(view: View, level: int = LEVEL) -> None:
-    """Note that the entry which is being applied needs a level."""
+def note_level(view: View, level: int) -> None:
+    """Note that the entry which is being applied needs the level of a feature."""
     if (view.get("cluster", KEY) or 0) < level:
         view.put("cluster", KEY, level)

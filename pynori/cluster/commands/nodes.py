@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pynori.cluster.commands import databases, levels, removals
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import topology
 from pynori.cluster.raft.membership import MembershipChange
@@ -44,6 +45,6 @@ def change_membership(view: View, change: MembershipChange, index: int) -> None:
     view.put(*topology.KEY, changed)
     is_guarded = topology.guard_of(change) is not None
     if is_guarded:
-        levels.note_level(view)
+        levels.note_level(view, Feature.GUARDED_REMOVALS)
     if leaving:
         databases.forget_node(view, leaving, index, shrinks=not is_guarded)

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from pynori.cluster.commands import databases, instance_files, levels, supervisor
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, topology
 from pynori.cluster.model.records import Record, instances
@@ -34,7 +35,7 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
         instance_files.note_unremoved(view, record, [tag], index, covered)
     decision = {"kind": "Remove", "tag": tag, "reason": fields["reason"]}
     supervisor.note_decisions(view, record["DatabaseName"], [decision], fields["at"], index)
-    levels.note_level(view)
+    levels.note_level(view, Feature.GUARDED_REMOVALS)
 
 
 def delete_database(view: View, fields: Fields, index: int) -> bool:
@@ -45,7 +46,7 @@ def delete_database(view: View, fields: Fields, index: int) -> bool:
     record = view.get("records", fields["name"].lower())
     if record is not None and record["Topology"]["Stamp"]["Index"] != fields["expected_index"]:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since its nodes were read")
-    levels.note_level(view)
+    levels.note_level(view, Feature.GUARDED_REMOVALS)
     return databases.delete(view, fields, index)
 
 

@@ -11,6 +11,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands import backups, databases, inheritance, instance_files, levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding
@@ -29,7 +30,7 @@ def create(view: View, fields: Fields, index: int) -> None:
     _check_room(view, len(numbers), len(numbers))
     for number, group in zip(numbers, fields["groups"], strict=True):
         _add_group(view, record, number, group, State.SERVING, index)
-    levels.note_level(view)
+    levels.note_level(view, Feature.SHARDING)
 
 
 def delete(view: View, fields: Fields, index: int) -> list[str]:
@@ -96,7 +97,7 @@ def begin(view: View, fields: Fields, index: int) -> list[int]:
     record = _change_settings(view, sources[0].name, changes, index)
     for number, target in zip(numbers, targets, strict=True):
         _add_group(view, record, number, target, State.FILLING, index)
-    levels.note_level(view)
+    levels.note_level(view, Feature.SHARDING)
     return numbers
 
 
@@ -204,7 +205,7 @@ def _convert(view: View, record: Record, corrections: Corrections, index: int) -
     if reasons:  # an index was added after the proposer's check
         raise NotSupportedInSharding(f"database '{record['DatabaseName']}' cannot be sharded: {'; '.join(reasons)}")
     if corrections:
-        levels.note_level(view, levels.LEVEL_5)  # An older node would refuse the conversion.
+        levels.note_level(view, Feature.UNTRACKED_LOAD_CORRECTIONS)  # An older node would refuse the conversion.
     own = {"Number": ORIGINAL, "Buckets": [[0, sharding.BUCKET_COUNT]], "State": State.SERVING.value, "Since": index}
     settings = _settings(view, record, 0)
     view.put_record({**record, SHARD: own, SHARDED_DATABASE: settings}, index)

@@ -16,6 +16,7 @@ from pynori_core.documents import merge_vectors
 
 from pynori import limits
 from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import sharding
 from pynori.cluster.model.lineage import entries_of as vector_entries
@@ -173,6 +174,6 @@ def _put_new(view: View, fields: Fields, entry: Entry) -> Entry:
             f"the name '{entry['SubscriptionName']}' is already in use in a subscription with different Id"
         )
     if fields["group"] and "Consumers" in entry:
-        levels.note_level(view, levels.LEVEL_5)  # An older node would serve every reader.
+        levels.note_level(view, Feature.SUBSCRIPTION_CONSUMERS)  # An older node would serve every reader.
     view.put(TABLE, key, entry)
     return entry

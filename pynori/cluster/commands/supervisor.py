@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from pynori import limits
 from pynori.cluster.commands import databases, instance_files, levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.errors import OperationFailed, RaftConcurrency
 
@@ -31,7 +32,7 @@ def change(view: View, fields: Fields, index: int) -> None:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since the decision")
     databases.put_topology(view, record, fields["topology"], index)
     if "Silent" in fields["topology"]:  # an older node would not know who runs a task
-        levels.note_level(view)
+        levels.note_level(view, Feature.TASK_TAKEOVER)
     if fields["deleted"]:
         instance_files.note_unremoved(view, record, fields["deleted"], index, fields["deleted"])
     note_decisions(view, record["DatabaseName"], fields["decisions"], fields["at"], index)

@@ -32,6 +32,7 @@ from pynori.cluster.commands import (
     tokens,
     transactions,
 )
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 
 
@@ -63,7 +64,7 @@ def if_unchanged(view: View, fields: Fields, index: int) -> Any:
     fields: table, key, members, digest: of the value; name, version, fields: of the command.
     """
     conditions.check_unchanged(view, fields)
-    levels.note_level(view)
+    levels.note_level(view, Feature.CONDITIONAL_COMMANDS)
     return COMMANDS[(fields["name"], fields["version"])].apply(view, fields["fields"], index)
 
 

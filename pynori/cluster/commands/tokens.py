@@ -8,6 +8,7 @@ from __future__ import annotations
 from pynori import limits
 from pynori.cluster.commands import levels
 from pynori.cluster.commands.certificates import check_clearance
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.errors import AlreadyExists, LimitExceeded
 
@@ -26,7 +27,7 @@ def create(view: View, fields: Fields, index: int) -> None:
     names = {view.get("cluster", key)["rights"]["name"].lower() for key in keys}
     if name.lower() in names or PREFIX + token["id"] in keys:
         raise AlreadyExists(f"a token named '{name}' exists already. Revoke it, or choose another name.")
-    levels.note_level(view)
+    levels.note_level(view, Feature.TOKENS)
     view.put("cluster", USED_KEY, True)
     view.put("cluster", PREFIX + token["id"], token)
 

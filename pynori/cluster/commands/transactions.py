@@ -9,6 +9,7 @@ import msgspec
 from pynori_core.documents import key_of
 
 from pynori.cluster.commands import compare_exchange, levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.compare_exchange import (
     GUARD_PREFIX,
@@ -46,7 +47,7 @@ def transact_on_bases(view: View, fields: Fields, index: int) -> None:
     for basis in msgspec.convert(fields["bases"], list[Basis]):
         _check_basis(view, basis)
     transact_unseen(view, fields, index)
-    levels.note_level(view, levels.LEVEL_5)
+    levels.note_level(view, Feature.CHECKED_TRANSACTIONS)
 
 
 def _check_basis(view: View, basis: Basis) -> None:
@@ -67,7 +68,7 @@ def _check_basis(view: View, basis: Basis) -> None:
 
 def void(view: View, fields: Fields, index: int) -> int:
     """Take the place of a transaction under its request id, so that the transaction is never applied."""
-    levels.note_level(view, levels.LEVEL_5)
+    levels.note_level(view, Feature.CHECKED_TRANSACTIONS)
     return VOIDED
 
 

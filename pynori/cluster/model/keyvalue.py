@@ -11,7 +11,6 @@ from typing import Any, Final
 
 from pynori.cluster.model import topology
 
-LEVEL: Final = 3  # of the nodes that know the commands
 PREFIX: Final = "kv/"
 NODES: Final = "kv/nodes"
 LAYOUT: Final = "kv/layout"  # from the first use on

@@ -29,5 +29,5 @@ class LocalNode(Protocol):
     def away(self) -> list[str]:
         """Return the tags of the other nodes that cannot be reached from here."""
 
-    def were_all_upgraded(self) -> bool:
-        """Return whether each other node ran version 0.3.0 or later when it last spoke, also before this start."""
+    def were_all_upgraded(self, level: int) -> bool:
+        """Return whether each other node had a feature level when it last spoke, also before this start."""

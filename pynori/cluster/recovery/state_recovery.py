@@ -17,6 +17,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.vote_guard import Cause, Stage
 from pynori.cluster.model import topology
 from pynori.cluster.recovery.file_age import FileAge, assess_files, gather_evidence
@@ -138,7 +139,7 @@ class StateRecovery:
         return not driver.leaders.has_any
 
     def _note_common_reboot(self, peer_id: int) -> None:
-        if not self._node.were_all_upgraded():
+        if not self._node.were_all_upgraded(Feature.REBOOT_REPORTS):
             return  # A missing node of an older version would not reveal a rollback when it returns.
         driver = self._node.driver
         self.power_cut.note_reboot(peer_id, driver.node_id, driver.membership.voters, _now())

@@ -49,7 +49,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.security.keys import Key
 
 # The feature level of this version: which commands, tasks and frames it knows. A hello without one has level 1.
-LEVEL = levels.LEVEL_5
+LEVEL = levels.NEWEST
 P = ParamSpec("P")
 
 
@@ -246,7 +246,7 @@ class ClusterState(Replica):
     def _voters(self) -> list[int]:
         return sorted(node["id"] for node in topology.nodes(self.topology).values() if node["role"] != topology.WATCHER)
 
-    def require_upgraded(self, feature: str, level: int = 2) -> None:
+    def require_upgraded(self, feature: str, level: int) -> None:
         """Raise OperationFailed if a node is known to be below a feature level, since a new command would stop it."""
         if older := self.nodes_below(level):
             raise OperationFailed(
@@ -314,7 +314,7 @@ class ClusterState(Replica):
         kept = {peer: reported_levels[peer] for peer in reported_levels if not topology.is_removed(self.topology, peer)}
         self.recovery.peers.set_levels(kept)
 
-    def were_all_upgraded(self, level: int = levels.LEVEL) -> bool:
+    def were_all_upgraded(self, level: int) -> bool:
         """Return whether each other node had a level when it last spoke, also before this start."""
         others = {node["id"] for node in topology.nodes(self.topology).values()} - {self.driver.node_id}
         noted_levels = self.recovery.peers.notes.levels

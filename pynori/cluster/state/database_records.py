@@ -8,7 +8,8 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from pynori import limits
-from pynori.cluster.commands import levels, supervisor
+from pynori.cluster.commands import supervisor
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import database_topology, records, sharding, topology
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Delete, Terms
@@ -155,7 +156,7 @@ class DatabaseRecords:
     ) -> None:
         """Take the last step of a hand-over. Raises RaftConcurrency if `before` is not the current topology."""
         shrinks, hard = not terms.keeps_factor, not terms.keeps_files
-        if await self._supports(levels.LEVEL):
+        if await self._supports(Feature.GUARDED_REMOVALS):
             fields = {"name": name, "node": tag, "keeper": step.keeper, "expected_index": before["Stamp"]["Index"]}
             fields |= {"hard": hard, "covered": step.covered, "shrinks": shrinks, "reason": reason, "at": at}
             await self._replica.driver.propose("database.remove_instance", fields)
@@ -191,7 +192,7 @@ class DatabaseRecords:
         fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
         fields |= {"keeps_permissions": True} if keeps_permissions else {}
         version = 2
-        if expected_index is not None and await self._supports(levels.LEVEL):
+        if expected_index is not None and await self._supports(Feature.GUARDED_REMOVALS):
             version, fields["expected_index"] = 3, expected_index
         index, found = await self._replica.driver.propose("database.delete", fields, version)
         await self.purge()

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
-from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections, find_corrections
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state.replica import Replica
@@ -35,7 +35,7 @@ class Definitions:
     async def corrections_for(self, indexes: Iterable[Mapping[str, Any]]) -> Corrections:
         """Return the corrections of `model/shardable.py` for these definitions, or none while a node may lack them."""
         corrections = find_corrections(indexes)
-        return corrections if corrections and await self._supports(levels.LEVEL_5) else {}
+        return corrections if corrections and await self._supports(Feature.UNTRACKED_LOAD_CORRECTIONS) else {}
 
     def settings(self, db: str) -> Mapping[str, str | None]:
         """The settings of a database's record, which hold for its indexes; shared: not to be changed."""

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from pynori import limits
 from pynori.cluster.commands import levels, removals
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.model.records import has_schemas
@@ -106,7 +107,7 @@ class Nodes:
         def check() -> None:
             if state.topology_id != topology_id:
                 raise OperationFailed("this node was removed from its cluster meanwhile. Use one of the members.")
-            needed_level = levels.SCHEMAS_LEVEL if any(map(has_schemas, state.tables["records"].values())) else 0
+            needed_level = Feature.SCHEMAS if any(map(has_schemas, state.tables["records"].values())) else 0
             levels.check_newcomer(max(state.used_level, needed_level), level, url)
 
         check()
@@ -264,7 +265,7 @@ class Nodes:
 
     async def _if_supported(self, guard: topology.Guard | None) -> topology.Guard | None:
         """An older node would ignore the guard, and apply a change that the others refuse."""
-        return guard if guard is not None and await self._state.supports(levels.LEVEL) else None
+        return guard if guard is not None and await self._state.supports(Feature.GUARDED_REMOVALS) else None
 
     def _node(self, tag: str) -> topology.Node:
         node = topology.nodes(self._state.topology).get(tag)

@@ -15,7 +15,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori import limits
-from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.model.sharding import Shard
 from pynori.cluster.state import ClusterState
@@ -44,7 +44,7 @@ MakeBatch = Callable[[Sequence[int]], Batch]  # of the commands at some position
 
 async def is_supported(state: ClusterState) -> bool:
     """Return whether all nodes know transactions with bases. One that is down counts with the level it last told."""
-    return state.were_all_upgraded(levels.LEVEL_5) or await state.supports(levels.LEVEL_5)
+    return state.were_all_upgraded(Feature.CHECKED_TRANSACTIONS) or await state.supports(Feature.CHECKED_TRANSACTIONS)
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,6 +10,7 @@ from urllib.parse import quote
 import msgspec
 
 from pynori.cluster.commands.backups import SERVER_WIDE
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.sharding import plain_name
 from pynori.errors import InvalidArgument, StorageFailed
 from pynori.http.authentication.backup_rights import admit_backup, admit_steering
@@ -165,7 +166,7 @@ async def _put(request: Request, given: dict[str, Any]) -> Response:
     if not task["Disabled"]:
         await admit_backup(request, configuration_of(task), None)
     await state.found()
-    state.require_upgraded(FEATURE)
+    state.require_upgraded(FEATURE, Feature.BACKUP_TASKS)
     fields = {"task": {**task, "Name": given.get("Name")}, "title": task["Name"]}
     index, name = await state.driver.propose("backup.put_server_wide", fields)
     return json_response({"Name": name, "RaftCommandIndex": index})

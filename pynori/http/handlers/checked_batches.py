@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Sequence
 from functools import partial
 from typing import Any
 
-from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.compare_exchange import Basis
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch
@@ -43,7 +43,7 @@ async def post(request: Request, given: Sequence[AnyCommand]) -> Response:
 
 def _unsupported(state: ClusterState) -> BadRequest:
     """Return the refusal of the mode. While an older node is running, no node can have proposed the batch."""
-    older = sorted(set(state.nodes_below(levels.LEVEL_5)) - set(state.away()))
+    older = sorted(set(state.nodes_below(Feature.CHECKED_TRANSACTIONS)) - set(state.away()))
     reason = f"node {', '.join(older)} runs an older one" if older else LEVELS_UNKNOWN
     return BadRequest(f"the transaction mode '{CHECKED_MODE}' needs version 0.4.0 on all nodes, but {reason}")
 

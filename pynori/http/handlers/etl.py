@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Collection
 from typing import Any
 
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.task_statuses import FIRST_ID, status_id
 from pynori.cluster.model.records import Record
 from pynori.errors import InvalidArgument
@@ -30,7 +31,6 @@ from pynori.server.tasks.etl.pipeline import (
 )
 from pynori.server.tasks.responsible import responsible_node
 
-PARQUET_2_LEVEL = 4  # the cluster level from which nodes can write version 2 of the Parquet format
 _RETRIED_IDS_KEPT = 16  # if more single retries than this wait for a task, it retries all its failed documents
 
 
@@ -100,9 +100,9 @@ def _set_parquet_format(request: Request, kind: EtlKind, task: dict[str, Any]) -
 
     state = request.server.state
     earlier = known_task(record_of(request), task_type(kind.name), task["TaskId"]) if task["TaskId"] else None
-    task[FORMAT] = choose_format(task, earlier, default=1 if state.nodes_below(PARQUET_2_LEVEL) else NEWEST_FORMAT)
+    task[FORMAT] = choose_format(task, earlier, default=1 if state.nodes_below(Feature.PARQUET_2) else NEWEST_FORMAT)
     if task[FORMAT] > 1:
-        state.require_upgraded("version 2 of the Parquet format", PARQUET_2_LEVEL)
+        state.require_upgraded("version 2 of the Parquet format", Feature.PARQUET_2)
 
 
 def _admit_channel(request: Request, task: dict[str, Any]) -> None:

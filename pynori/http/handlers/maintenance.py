@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import database_topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.hand_over import Terms
@@ -133,7 +134,7 @@ async def drain(request: Request) -> Response:
 async def pause_replication(request: Request) -> Response:
     """Pause all replication of the database, or that to and from `node`; with `value=false`, resume it."""
     state, node, pauses = request.server.state, request.tag_of(request.text("node")), request.flag("value", True)
-    state.require_upgraded("pausing replication", relocation.LEVEL)
+    state.require_upgraded("pausing replication", Feature.MAINTENANCE)
 
     def change(known: Topology) -> Topology:
         paused = set(database_topology.paused(known))

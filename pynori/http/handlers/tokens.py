@@ -7,7 +7,7 @@ from contextlib import suppress
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.state.tokens import StoredToken
 from pynori.errors import BadRequest, InvalidArgument, OperationFailed
 from pynori.http.authentication import session_cookie
@@ -105,8 +105,8 @@ def describe(server: Server, token: StoredToken) -> dict[str, Any]:
 
 
 async def _require_upgraded(server: Server) -> None:
-    if not await server.state.supports(levels.LEVEL):
-        server.state.require_upgraded("tokens", levels.LEVEL)
+    if not await server.state.supports(Feature.TOKENS):
+        server.state.require_upgraded("tokens", Feature.TOKENS)
         raise OperationFailed("every node must support tokens, but a node is down or runs an older version")
 
 

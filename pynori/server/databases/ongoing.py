@@ -14,6 +14,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands import backups, task_statuses
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
@@ -153,11 +154,11 @@ def check_versions(state: ClusterState, record: Record) -> None:
     """Raise OperationFailed if a node's version, or a shard, would run a task of this record wrongly or not at all."""
     for task in record[external_replication.LIST_NAME]:
         if task.get("PinToMentorNode") or external_replication.delay_ms(task):
-            state.require_upgraded("a delayed or pinned task")
+            state.require_upgraded("a delayed or pinned task", Feature.DELAYED_AND_PINNED_TASKS)
     if any(not task.get("Disabled") for task in tasks_of(record, BACKUP)):
-        state.require_upgraded(status.FEATURE)
+        state.require_upgraded(status.FEATURE, Feature.BACKUP_TASKS)
     if any(not task.get("Disabled") for _, task in etl.etl_tasks(record)):
-        state.require_upgraded("ETL tasks", etl.LEVEL)
+        state.require_upgraded("ETL tasks", Feature.ETL)
     for kind, task in etl.etl_tasks(record):
         if is_shard(record) and not task.get("Disabled"):
             check_sharded_task(kind.list_name, task)

@@ -14,6 +14,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from pynori import limits
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import database_topology as groups
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.model.database_topology import Topology
@@ -25,8 +26,6 @@ from pynori.cluster.state.sharding import EMPTIED
 from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed, PynoriError
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.removal import for_databases
-
-LEVEL = 3  # of the nodes that know moves, drained nodes and paused replication
 
 
 class Move(NamedTuple):
@@ -319,6 +318,6 @@ def _node(state: ClusterState, tag: str) -> topology.Node:
 
 
 def _require_level(state: ClusterState, feature: str) -> None:
-    state.require_upgraded(feature, LEVEL)
+    state.require_upgraded(feature, Feature.MAINTENANCE)
     if not state.topology_id:
         raise NodesNotReachable("this node is not a member of a cluster yet")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 
 from pynori import limits
-from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import keyvalue
 from pynori.cluster.model.keyvalue import ALIVE, FAILED, LOST, SUSPECT, Value, is_stranded
@@ -103,7 +103,8 @@ class Coordinator:
         table = self._table
         if stranded := [each for each in table.misplaced() if is_stranded(table.started[each], table.nodes)]:
             fields: dict[str, object] = {"shards": stranded}
-            if self._state.is_known_to_support(levels.LEVEL):  # with the time as the term, fencing tokens keep rising
+            if self._state.is_known_to_support(Feature.KEY_VALUE_HISTORIES):
+                # With the time as the term, fencing tokens keep rising.
                 fields["least_term"] = int(self._clock.now().timestamp())
             await self._state.driver.propose("shards.revive", fields)
             text = f"the shards {stranded} have lost their majority, and each goes on from one node"

@@ -16,6 +16,7 @@ from prometheus_client.metrics_core import Metric
 from pynori_core.base import EngineError
 
 from pynori import limits
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.consensus.vote_guard import Cause
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.model import keyvalue, topology
@@ -274,7 +275,7 @@ class KvService(Service):
         if not self._seeds.is_settled or state.node_tag not in topology.nodes(state.topology) or not state.topology_id:
             return "this node has not joined its cluster yet"
         # A command of the service would stop an older node. Once one is in the log, no such node is left.
-        all_know_it = state.knows_all_levels() and not state.nodes_below(keyvalue.LEVEL)
+        all_know_it = state.knows_all_levels() and not state.nodes_below(Feature.KEY_VALUE_SERVICE)
         return "" if all_know_it or keyvalue.NODES in state.tables["cluster"] else _AWAITS_UPGRADE
 
     async def _keep_hosting(self) -> None:

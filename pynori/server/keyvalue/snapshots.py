@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, TypeVar
 from pynori import limits
 from pynori.backup.destinations import Destination, Folder
 from pynori.backup.files import mark_of
+from pynori.cluster.commands.levels import Feature
 from pynori.errors import (
     AlreadyExists,
     BackupDoesNotExist,
@@ -36,7 +37,7 @@ from pynori.server.keyvalue.hosting import Hosting, Surroundings
 from pynori.server.keyvalue.reports import members_of
 from pynori.server.keyvalue.snapshot_files import ALL, SUFFIX, Reader, Summary, Writer, scope_of
 from pynori.server.keyvalue.transfers import check_shard
-from pynori.server.keyvalue.upgrade import IDENTITY_LEVEL, is_upgraded, upgrade
+from pynori.server.keyvalue.upgrade import is_upgraded, upgrade
 from pynori.server.keyvalue.waiting import Outcome
 from pynori.server.tasks.backups.definition import LOCAL, Configuration, Places
 
@@ -266,7 +267,7 @@ class Snapshots:
     async def _prepare(self, summary: Summary, shards: list[int], is_whole: bool) -> None:
         """Do what a restore needs beforehand, as far as the versions of the nodes allow."""
         state = self._around.state
-        if summary.shards_format > 1 or await state.supports(IDENTITY_LEVEL):
+        if summary.shards_format > 1 or await state.supports(Feature.KEY_VALUE_HISTORIES):
             await upgrade(state)
             if summary.cluster != state.topology_id or await self._is_behind(summary, shards):
                 await self._leave_foreign_terms(shards, summary, is_whole)

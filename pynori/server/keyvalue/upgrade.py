@@ -9,19 +9,19 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
-from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import keyvalue
 from pynori.cluster.state import ClusterState
 from pynori.errors import UpgradeRequired
 
 _ASK_S = 1.0  # for nodes that have not told their version; a lock falls back to polling within its first attempt
 
-IDENTITY_LEVEL = 4  # of the nodes that read resume tokens which name their cluster, and let a shard skip terms
-
 
 def all_know_histories(state: ClusterState) -> bool:
-    """Return whether all nodes have IDENTITY_LEVEL. One that is down counts with the level that it last told."""
-    return state.is_known_to_support(IDENTITY_LEVEL) or state.were_all_upgraded()
+    """Return whether all nodes know histories. One that is down counts with the level that it last told."""
+    return state.is_known_to_support(Feature.KEY_VALUE_HISTORIES) or state.were_all_upgraded(
+        Feature.KEY_VALUE_HISTORIES
+    )
 
 
 def is_upgraded(state: ClusterState) -> bool:
@@ -34,11 +34,11 @@ async def upgrade(state: ClusterState) -> None:
         return
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_ASK_S):
-            await state.supports(levels.LEVEL)
-    if state.is_known_to_support(levels.LEVEL):
+            await state.supports(Feature.KEY_VALUE_FORMAT_2)
+    if state.is_known_to_support(Feature.KEY_VALUE_FORMAT_2):
         await state.driver.propose("shards.upgrade", {})
         return
-    if older := state.nodes_below(levels.LEVEL):
+    if older := state.nodes_below(Feature.KEY_VALUE_FORMAT_2):
         cause = f"node {', '.join(map(state.naming.names.name_of, older))} runs an older version. Upgrade it first."
     else:
         cause = "a node has not told its version. Start it, or remove it from the cluster."

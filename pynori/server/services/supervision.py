@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.cluster.supervision import reports
@@ -200,7 +200,7 @@ class Supervision(Service):
     async def _decide(self) -> None:
         self._ask_others()
         periods = self._periods
-        is_upgraded = self._state.is_known_to_support(levels.LEVEL)
+        is_upgraded = self._state.is_known_to_support(Feature.TASK_TAKEOVER)
         if is_upgraded:
             periods = replace(periods, takeover_ms=periods.rotate_ms)
         topologies = self._state.records.topologies()

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from pynori import limits
-from pynori.cluster.commands import levels
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.sharding import busy_error
 from pynori.cluster.model import database_topology, records, sharding, topology
 from pynori.cluster.model.hand_over import Terms
@@ -271,7 +271,7 @@ class ShardChanges:
         return await self._state.definitions.corrections_for(record["Indexes"].values())
 
     async def require_upgrade(self) -> None:
-        if not await self._state.supports(levels.LEVEL):
+        if not await self._state.supports(Feature.SHARDING):
             raise OperationFailed("sharding needs version 0.3.0 or later on every node, and all of them must respond")
 
     async def _place(

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.task_statuses import STATUSES
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
@@ -28,7 +29,7 @@ async def publish_status(state: ClusterState, key: TaskKey, status: Mapping[str,
     if not state.tables[STATUSES] and not state.knows_all_levels():
         return False
     try:
-        state.require_upgraded("the statuses of tasks")
+        state.require_upgraded("the statuses of tasks", Feature.TASK_STATUSES)
         fields = {"name": key.database, "group": key.group_id, "task": key.task_id, "status": status}
         await state.driver.propose("task.status", fields)
     except PynoriError:

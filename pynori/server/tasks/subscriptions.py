@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from pynori.cluster.commands.levels import LEVEL_5
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.subscriptions import STARTS, TABLE, key_of
 from pynori.cluster.model.database_topology import is_retired, task_runner
 from pynori.cluster.model.records import instances
@@ -17,7 +17,6 @@ from pynori.server.tasks.responsible import runs_tasks
 from pynori.sharding.shards import Network, Shards
 from pynori.subscriptions.definitions import BEGINNING, CONSUMERS, NOW, Entry, Store, settings_in
 
-LEVEL = 3
 START = "subscription start"  # a call to a shard, which `start_in` serves
 
 
@@ -46,12 +45,13 @@ class ClusterSubscriptions(Store):
 
     async def change(self, command: str, fields: dict[str, Any], request: str = "") -> Any:
         state = self._state
-        state.require_upgraded("subscriptions", LEVEL)
+        state.require_upgraded("subscriptions", Feature.SUBSCRIPTIONS)
         # The command would stop a node of version 0.1. So a cluster's first one also waits for nodes that are down.
         if not state.tables[TABLE] and not state.knows_all_levels():
             raise NodesNotReachable("the first subscription of a cluster needs every node, to check its version")
-        if CONSUMERS in fields.get("entry", fields.get("changes", ())) and not await state.supports(LEVEL_5):
-            state.require_upgraded("the consumers of subscriptions", LEVEL_5)
+        has_consumers = CONSUMERS in fields.get("entry", fields.get("changes", ()))
+        if has_consumers and not await state.supports(Feature.SUBSCRIPTION_CONSUMERS):
+            state.require_upgraded("the consumers of subscriptions", Feature.SUBSCRIPTION_CONSUMERS)
             raise NodesNotReachable("the first subscription with consumers needs every node, to check its version")
         named = {**fields, "database": self._database, "group": self._group}
         return (await state.propose_once(request, f"subscription.{command}", named))[1]

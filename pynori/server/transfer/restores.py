@@ -22,6 +22,7 @@ from pynori.backup.names import BackupFile, owner_of
 from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
 from pynori.backup.source import Origin
+from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model.compare_exchange import read_stored
 from pynori.cluster.model.records import Record, check_name, group_id
@@ -171,7 +172,9 @@ class Restore:
             entry["Disabled"] |= self._order.disable_tasks
             await ClusterSubscriptions(state, name).change("create", {"entry": entry})
         if count := restoration.cluster_commands:
-            state.require_upgraded("the restore of a database with cluster-wide transactions")
+            state.require_upgraded(
+                "the restore of a database with cluster-wide transactions", Feature.RESTORED_CLUSTER_TRANSACTIONS
+            )
             await state.transactions.count_from(name, count)
         for block in restoration.entries(Piece.IDENTITIES):
             for start in range(0, len(block), limits.RESTORE_IDENTITIES_STEP):

@@ -220,7 +220,7 @@ def test_the_entries_of_level_4_are_applied_as_they_were_written(tmp_path, monke
             await a.state.driver.propose("database.remove_instance", fields | {"keeper": "C"})
         await a.state.driver.propose("database.remove_instance", fields)
         await propose_removal(golden["applied"])
-        assert "C" not in roles(b, "Members") and b.state.used_level == levels.LEVEL
+        assert "C" not in roles(b, "Members") and b.state.used_level == levels.Feature.GUARDED_REMOVALS
 
         node = golden["newcomer"]["node"]
         addition = topology.addition("D", node["id"], node["url"], node["role"], level=3)

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from pynori.etl.targets.base import Target
 
 Definition = Mapping[str, Any]  # a database record, a task or a connection string, as JSON
-LEVEL: Final = 3  # the cluster level from which nodes can run ETL tasks
 
 
 @dataclass(frozen=True)
