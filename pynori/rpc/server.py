@@ -16,7 +16,7 @@ class RpcServer(Shared):
 
     def __init__(self, routes: list[Route], budget_bytes: int) -> None:
         super().__init__(routes, budget_bytes)
-        self.connections: set[Connection] = set()
+        self.connections: dict[Connection, None] = {}  # in order of arrival
         self.is_stopping = False
         self._empty = asyncio.Event()
         self._ticker: asyncio.TimerHandle | None = None
@@ -27,12 +27,12 @@ class RpcServer(Shared):
             connection.transport.close()
             connection.close()
             return
-        self.connections.add(connection)
+        self.connections[connection] = None
         self._empty.clear()
         self._ticker = self._ticker or self.loop.call_later(limits.RPC_TICK_MS / 1_000, self._tick)
 
     def lost(self, connection: Connection) -> None:
-        self.connections.discard(connection)
+        self.connections.pop(connection, None)
         if not self.connections:
             self._empty.set()
 

@@ -17,7 +17,7 @@ from dataclasses import replace
 from email.utils import format_datetime
 from functools import partial
 from typing import TYPE_CHECKING
-from weakref import WeakSet
+from weakref import WeakKeyDictionary
 
 from prometheus_client.core import CounterMetricFamily, Metric
 from pynori_core.http import Shared
@@ -121,7 +121,7 @@ class Listener:
         self.linger_s = limits.linger_ms / 1_000
         self.loop = asyncio.get_running_loop()
         self.shared = Shared(Request, Body.STREAM, DURATION_BOUNDS_MS, COMPRESSED_SIZE_BYTES_MIN)
-        self.connections: set[Connection] = set()
+        self.connections: dict[Connection, None] = {}  # in order of arrival
         self.workers: set[asyncio.Protocol] | None = None  # of subscriptions; None: this address serves none
         self.handshakes: Handshakes | None = None
         self.door: Door | None = None
@@ -130,7 +130,7 @@ class Listener:
         self.audit: AuditLog | None = None
         self.budget: ConnectionBudget = ConnectionBudget(self._count_sockets) if main is None else main.budget
         self.budget.idle_sources.append(self._list_idle)
-        self._given_away = WeakSet[asyncio.Transport]()  # to protocols that are not HTTP
+        self._given_away = WeakKeyDictionary[asyncio.Transport, None]()  # to protocols that are not HTTP
         self._requests_ended = 0  # requests of connections that are gone
         self._clock = SystemClock()
         self._heads: dict[tuple[int, bytes], bytes] = {}
@@ -259,7 +259,7 @@ class Listener:
             connection.closing = True
             transport.close()
             return
-        self.connections.add(connection)
+        self.connections[connection] = None
         if self.audit is not None and connection.caller is ANYBODY:
             connection.caller = replace(ANYBODY, address=address_of(transport))
         if self._is_frozen:
@@ -313,7 +313,7 @@ class Listener:
 
     def gave_away(self, transport: asyncio.Transport) -> None:
         """A connection has left HTTP; its transport is still closed with the listener."""
-        self._given_away.add(transport)
+        self._given_away[transport] = None
 
     def worker_protocol(self, connection: Connection) -> asyncio.Protocol | None:
         if connection.caller is NOBODY:
@@ -326,7 +326,7 @@ class Listener:
 
     def lost(self, connection: Connection) -> None:
         if connection in self.connections:
-            self.connections.discard(connection)
+            del self.connections[connection]
             self._requests_ended += connection.requests
         if not self.connections and self._empty is not None and not self._empty.done():
             self._empty.set_result(None)

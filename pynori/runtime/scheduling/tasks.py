@@ -16,18 +16,19 @@ class Tasks:
     __slots__ = ("_running",)
 
     def __init__(self) -> None:
-        # asyncio holds tasks weakly: without this set a task can vanish in the middle of its work.
-        self._running: set[asyncio.Task[None]] = set()
+        # asyncio holds tasks weakly, so an unlisted task can vanish in the middle of its work. Unlike a set, a
+        # dictionary cancels them in the same order in every run of a simulation.
+        self._running: dict[asyncio.Task[None], None] = {}
 
     def start(self, name: str, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `coroutine` on the running loop. Log lines call it `name`."""
         task = asyncio.get_running_loop().create_task(coroutine, name=name)
-        self._running.add(task)
+        self._running[task] = None
         task.add_done_callback(self._finished)
         return task
 
     def _finished(self, task: asyncio.Task[None]) -> None:
-        self._running.discard(task)
+        del self._running[task]
         if not task.cancelled() and (error := task.exception()) is not None:
             log.error("tasks", f"{task.get_name()} failed: {error}", error=error)
 

@@ -27,7 +27,7 @@ def test_histories_are_right(part: int) -> None:
     assert acts > 20 * SEEDS_PER_PART
 
 
-@pytest.mark.parametrize("seed", (3, 11))
+@pytest.mark.parametrize("seed", (3, 11, 5004))  # in the last, a node stops with many open connections
 def test_a_seed_gives_the_same_history(seed: int) -> None:
     """Runs of a seed are equal event for event: traced or not, and in a process that orders its sets otherwise."""
     first, second = run(seed), run(seed, is_traced=True)
