@@ -2,8 +2,10 @@
 
 The state machine decides this too, and all nodes must reach the same result for a log entry, whatever their versions.
 So it never reads a script: it searches the text of a definition, as version 0.3.0 does. That search also finds
-comments, and misses `noTracking['load']`. Where it is wrong, the proposer puts a correction into the command, once all
-nodes know corrections.
+comments and strings. The proposer then puts a correction into the command, once all nodes know corrections.
+
+What the search misses, such as `noTracking['load']`, is not corrected. Version 0.3.0 accepts such an index, and its
+entries are right as long as it loads within a bucket.
 """
 
 from __future__ import annotations
@@ -34,15 +36,14 @@ def index_refusals(definition: Mapping[str, Any], corrections: Corrections) -> l
 
 
 def find_corrections(definitions: Iterable[Mapping[str, Any]]) -> Corrections:
-    """Return the corrections for those indexes in JavaScript about which the search of their text is wrong."""
+    """Return the corrections for those indexes in JavaScript that only mention an untracked load."""
     corrections = {}
     for definition in definitions:
         if not str(definition.get("Type")).startswith("JavaScript"):
             continue
         texts = _texts_of(definition)
-        loads_untracked = facts_of(*texts).loads_untracked
-        if loads_untracked != _mentions_untracked_load(texts):
-            corrections[_digest(texts)] = loads_untracked
+        if _mentions_untracked_load(texts) and not facts_of(*texts).loads_untracked:
+            corrections[_digest(texts)] = False
     return corrections
 
 
