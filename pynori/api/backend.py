@@ -43,6 +43,7 @@ from pynori.runtime.scheduling.threads import run_aside
 from pynori.runtime.system.rand import SystemRand
 from pynori.runtime.threadsafe.locking import Locked
 from pynori.runtime.threadsafe.weak_set import SharedWeakSet
+from pynori.runtime.time.backoff import Backoff
 
 if TYPE_CHECKING:
     from pynori_core.documents import Batch
@@ -176,7 +177,8 @@ def _add_native(batch: Batch, command: Command) -> None:
 
 def pause_ms(attempt: int) -> float:
     """How long to wait after a conflict, so that the rivals do not meet again."""
-    return SystemRand().below(1_000) / 1_000 * min(2.0 ** min(attempt, 16), limits.TRANSACTION_PAUSE_MS_MAX)
+    backoff = Backoff(first_ms=2, longest_ms=limits.TRANSACTION_PAUSE_MS_MAX)
+    return SystemRand().below(1_000) / 1_000 * backoff.nth_ms(attempt)
 
 
 class Load(msgspec.Struct, frozen=True, tag=True):

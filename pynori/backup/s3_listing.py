@@ -20,6 +20,7 @@ from pynori import limits
 from pynori.backup.destinations_base import Entry
 from pynori.runtime.net.address import host_and_path
 from pynori.runtime.scheduling import threads
+from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import SystemClock
 
 
@@ -53,7 +54,9 @@ class Listing:
         tls = ssl.create_default_context()
         if self.authorities:
             tls.load_verify_locations(cadata=self.authorities.decode("ascii", "ignore"))
-        opener, waited_ms = build_opener(HTTPSHandler(context=tls), _NoRedirects), 0
+        opener = build_opener(HTTPSHandler(context=tls), _NoRedirects)
+        backoff = Backoff(first_ms=100, longest_ms=15_000)  # as obstore's
+        waited_ms = 0.0
         while True:
             try:
                 with opener.open(self._signed(query), timeout=limits.BUCKET_TIMEOUT_MS / 1_000) as response:
@@ -62,7 +65,7 @@ class Listing:
                 if error.code < 500 or waited_ms >= limits.BUCKET_RETRY_MS_MAX:
                     body = error.read(limits.BUCKET_READ_SIZE_BYTES).decode(errors="replace")
                     raise OSError(f"status code: {error.code} {error.reason}: {body}") from None
-            pause_ms = min(100 + waited_ms, 15_000)  # as obstore's
+            pause_ms = backoff.next_ms()
             threads.sleep(pause_ms)
             waited_ms += pause_ms
 

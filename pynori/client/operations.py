@@ -34,6 +34,7 @@ from pynori.errors import (
     error_of_code,
 )
 from pynori.runtime.scheduling import threads
+from pynori.runtime.time.backoff import Backoff
 
 # The part of a configuration's route before `/config`, by its field in the database record.
 CONFIGURATION_PATHS = {
@@ -255,9 +256,10 @@ def _time_text(time_ms: int) -> str:
 
 def _result_of(node: Node, started: Reply, operations: str, options: Options) -> dict[str, Any]:
     """Wait for an operation of a node. Raises: its error, NoAnswer."""
-    call, pause_ms = Call("GET", with_query(f"{operations}/state", id=started.json()["OperationId"])), 1.0
+    call = Call("GET", with_query(f"{operations}/state", id=started.json()["OperationId"]))
+    backoff = Backoff(first_ms=2, longest_ms=limits.BACKUP_POLL_MS)
     while (state := _checked(node.send(call, options.timeout_ms)).json())["Status"] == "InProgress":
-        threads.sleep(pause_ms := min(2 * pause_ms, limits.BACKUP_POLL_MS))
+        threads.sleep(backoff.next_ms())
     result: dict[str, Any] = state["Result"] or {}
     if state["Status"] != "Completed":
         status = result.get("StatusCode") or 500

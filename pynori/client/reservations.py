@@ -29,6 +29,7 @@ from pynori.documents.wire import counts_of, covers, merged
 from pynori.errors import ClusterTransactionConcurrency, OutcomeNotKnown, PynoriError, RequestTimeout, TimeoutExpired
 from pynori.runtime.scheduling import threads
 from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import SystemClock, wire_time
 
 _clock = SystemClock()
@@ -94,13 +95,14 @@ class _Exchange:
     def reserve(self, keys: list[str]) -> tuple[dict[str, Reservation], int]:
         """All or none, so that clients cannot wait for each other. Returns what they were, and their new index."""
         options = self._router.options
-        deadline_ms, pause_ms = _clock.monotonic_ms() + options.timeout_ms, 1
+        deadline_ms = _clock.monotonic_ms() + options.timeout_ms
+        backoff = Backoff(first_ms=2, longest_ms=limits.TRANSACTION_PAUSE_MS_MAX)
         while _clock.monotonic_ms() < deadline_ms:
             found, now = self._read(keys), _clock.now().timestamp()
             if all(each.until < now for _, each in found.values()):
                 with contextlib.suppress(ClusterTransactionConcurrency):
                     return {key: each for key, (_, each) in found.items()}, self._lease(found)
-            threads.sleep(1 + SystemRand().below(pause_ms := min(2 * pause_ms, limits.TRANSACTION_PAUSE_MS_MAX)))
+            threads.sleep(1 + SystemRand().below(int(backoff.next_ms())))
         raise RequestTimeout(f"another client is still writing the same unique value after {options.timeout:g} s")
 
     def extend_if_late(self, reserved: dict[str, Reservation], index: int) -> int:

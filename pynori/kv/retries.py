@@ -11,6 +11,7 @@ from pynori import errors, limits
 from pynori.rpc.channel import LOST, NOT_SENT, WRONG_PEER
 from pynori.rpc.status import OTHER_CLUSTER, RpcError, Status
 from pynori.runtime.system.rand import SystemRand
+from pynori.runtime.time.backoff import Backoff
 
 _BY_CODE: dict[str, type[errors.PynoriError]] = {
     **{
@@ -55,7 +56,7 @@ def is_passing(error: RpcError) -> bool:
 class Attempts:
     """`timeout_s` is that of the next attempt."""
 
-    __slots__ = ("_attempt_s", "_deadline", "_failures", "_may_be_applied", "_pause_ms", "_total_s", "is_write")
+    __slots__ = ("_attempt_s", "_backoff", "_deadline", "_failures", "_may_be_applied", "_total_s", "is_write")
 
     def __init__(self, timeout_s: float, is_write: bool) -> None:
         self._total_s = timeout_s
@@ -63,7 +64,7 @@ class Attempts:
         self._attempt_s = limits.RPC_CLIENT_ATTEMPT_MS / 1_000
         self.is_write = is_write
         self._may_be_applied = False
-        self._pause_ms = 0
+        self._backoff = Backoff(_FIRST_PAUSE_MS, limits.RPC_CLIENT_RETRY_MS_MAX)
         self._failures: dict[str, RpcError] = {}  # the last one of each node
 
     @property
@@ -89,8 +90,9 @@ class Attempts:
         self._may_be_applied |= self.is_write and error.code not in _NOT_APPLIED
         if error.status == Status.DEADLINE_EXCEEDED:
             self._attempt_s *= 2
-        pause_s = (self._pause_ms / 2 + SystemRand().below(self._pause_ms // 2 + 1)) / 1_000
-        self._pause_ms = min(max(2 * self._pause_ms, _FIRST_PAUSE_MS), limits.RPC_CLIENT_RETRY_MS_MAX)
+        half_ms = self._backoff.last_ms / 2  # The first repetition has no pause.
+        pause_s = (half_ms + SystemRand().below(int(half_ms) + 1)) / 1_000
+        self._backoff.next_ms()
         if pause_s >= self.left_s:
             raise self._timed_out() from None
         await asyncio.sleep(pause_s)

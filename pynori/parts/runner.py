@@ -19,6 +19,7 @@ from pynori.parts.part import Part
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import Clock
 from pynori.runtime.time.clock_watch import ClockWatch
 
@@ -202,7 +203,9 @@ class TaskRunner(Part):
 
     async def _keep(self, assigned: _Assigned, before: asyncio.Task[None] | None) -> None:
         """before: the coroutine that it replaces. Two never work at once."""
-        task, clock, retry_ms = assigned.task, self.host.clock, 0.0
+        task = assigned.task
+        clock = self.host.clock
+        backoff = Backoff(limits.TASK_RETRY_MS_MIN, task.retry_ms_max)
         if before is not None:
             try:
                 await asyncio.wait([before])
@@ -215,10 +218,12 @@ class TaskRunner(Part):
             if not await self._may_run(assigned):
                 wait_ms = min(longest_ms, limits.TASK_RETRY_MS_MIN)
             elif not await self._run_once(assigned):
-                retry_ms = min(max(0 if task.is_working else 2 * retry_ms, limits.TASK_RETRY_MS_MIN), task.retry_ms_max)
-                wait_ms = min(longest_ms, retry_ms)
+                if task.is_working:
+                    backoff.reset()
+                wait_ms = min(longest_ms, backoff.next_ms())
             elif task.interval_ms is not None:
-                retry_ms, wait_ms = 0, task.interval_ms - (clock.monotonic_ms() - began_ms)
+                backoff.reset()
+                wait_ms = task.interval_ms - (clock.monotonic_ms() - began_ms)
             else:
                 assigned.running = None
                 return self._end(task.key)

@@ -37,6 +37,7 @@ from pynori.runtime.net.sockets import ClientTls, only_nodes
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling import gil
 from pynori.runtime.sharding.buckets import bitmap
+from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import Clock
 
 Message = TypeVar("Message")
@@ -183,7 +184,7 @@ class OutgoingLink:
     # ---- the connection
 
     async def _run(self) -> None:
-        pause_ms = 0
+        backoff = Backoff(limits.REPLICATION_RETRY_MS_MIN, limits.REPLICATION_RETRY_MS_MAX)
         while True:
             if self._pause:
                 log.info("replication", f"{self._owner} {self._pause}", db=self._database.name)
@@ -193,7 +194,7 @@ class OutgoingLink:
                 await (self._link(target) if isinstance(target, str) else self._link_to_shards(target))
             except PynoriError as error:
                 if self.connected_at is not None:
-                    pause_ms = 0
+                    backoff.reset()
                 self._failure = error.message
                 self._log_failure(error)
             except Exception as error:
@@ -204,7 +205,7 @@ class OutgoingLink:
             finally:
                 self.connected_at = None
             self._note_failure()
-            pause_ms = min(max(2 * pause_ms, limits.REPLICATION_RETRY_MS_MIN), limits.REPLICATION_RETRY_MS_MAX)
+            pause_ms = backoff.next_ms()
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause_ms / 1_000):
                     await self._hurried.wait()

@@ -21,15 +21,17 @@ from pynori.runtime.net.channel import Channel, ChannelClosed, Receiver, connect
 from pynori.runtime.net.sockets import ClientTls, only_nodes
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.backoff import Backoff
 
 _REMOVED = 3  # the kind of the frame for a node that has left the cluster and may not know
-_UNWELCOME_PAUSE_S = 0.25  # before the sender of that frame is called again
+_UNWELCOME_PAUSE_MS = 250  # before the sender of that frame is called again
 
 
 class _Peer:
     """One other node, by its raft id."""
 
     __slots__ = (
+        "backoff",
         "channel",
         "is_guest",
         "is_moved",
@@ -37,7 +39,6 @@ class _Peer:
         "is_unwelcome",
         "lost_at",
         "next_try",
-        "pause_s",
         "url",
     )
 
@@ -48,7 +49,7 @@ class _Peer:
         self.channel: Channel | None = None
         self.is_opening = False
         self.is_unwelcome = False  # it has ended the last channel by saying that this node was removed
-        self.pause_s = 0.0
+        self.backoff = Backoff(limits.PEER_RETRY_MS_MIN, limits.PEER_RETRY_MS_MAX)
         self.next_try = 0.0
         self.lost_at: float | None = None  # since when there is no channel; None: there is one, or never was
 
@@ -255,17 +256,16 @@ class Channels(ABC):
             )  # fmt: skip
             if earlier is not None and earlier.is_open:
                 earlier.close("another channel replaces it")
-            peer.pause_s = 0.0
+            peer.backoff.reset()
             peer.lost_at = None
             if self._peers.get(node_id) is not peer:
                 peer.channel.close("the node has left the cluster")
             else:
                 self.on_change(node_id, True)
         except ChannelClosed as error:
-            if not peer.pause_s:
+            if not peer.backoff.last_ms:
                 log.warn("cluster", f"node at {peer.url} cannot be reached: {error}")
-            peer.pause_s = min(peer.pause_s * 2 or limits.PEER_RETRY_MS_MIN / 1_000, limits.PEER_RETRY_MS_MAX / 1_000)
-            peer.next_try = asyncio.get_running_loop().time() + peer.pause_s
+            peer.next_try = asyncio.get_running_loop().time() + peer.backoff.next_ms() / 1_000
             self._open_later(node_id, peer)
         finally:
             peer.is_opening = False
@@ -278,15 +278,15 @@ class Channels(ABC):
 
         if peer.is_unwelcome:
             peer.is_unwelcome = False
-            peer.pause_s = _UNWELCOME_PAUSE_S
-            peer.next_try = asyncio.get_running_loop().time() + peer.pause_s
+            peer.backoff.reset(last_ms=_UNWELCOME_PAUSE_MS)
+            peer.next_try = asyncio.get_running_loop().time() + _UNWELCOME_PAUSE_MS / 1_000
 
         def again() -> None:
             if self._peers.get(node_id) is peer and (peer.channel is None or not peer.channel.is_open):
                 self._open(node_id, peer)
 
         # Timers may be a little early; then it would not be the time yet.
-        asyncio.get_running_loop().call_later(peer.pause_s + limits.PEER_RETRY_MS_MIN / 1_000, again)
+        asyncio.get_running_loop().call_later(peer.backoff.last_ms / 1_000 + limits.PEER_RETRY_MS_MIN / 1_000, again)
 
     def _answered(self, node_id: int, peer: _Peer, kind: int, payload: bytes) -> None:
         if kind != _REMOVED:

@@ -19,6 +19,7 @@ from pynori.keyvalue.host import Host
 from pynori.keyvalue.types import Members, ShardStatus
 from pynori.runtime.reporting import log
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.backoff import Backoff
 from pynori.server.keyvalue.table import ShardTable
 from pynori.server.keyvalue.views import Views
 from pynori.server.keyvalue.waiting import Outcome
@@ -126,7 +127,8 @@ class Reports:
         return self._node_id == next((each for each in table.wanted(shard) if not table.is_down(each)), 0)
 
     async def _watch_move(self, shard: int) -> None:
-        table, pause_ms = self._table, limits.SHARD_REPORT_MS
+        table = self._table
+        backoff = Backoff(limits.SHARD_REPORT_MS, limits.PEER_RETRY_MS_MAX, factor=1.25)
         try:
             while shard in table.moving and self._observes(shard):
                 entry = table.started[shard]
@@ -134,8 +136,7 @@ class Reports:
                     members = await members_of(self._host, shard)
                     if set(members.voters) == set(entry["goal"]) and not members.learners:
                         await self._state.driver.propose("shards.moved", {"shard": shard, "step": entry["step"]})
-                await asyncio.sleep(pause_ms / 1_000)
-                pause_ms = min(pause_ms + pause_ms // 4, limits.PEER_RETRY_MS_MAX)
+                await asyncio.sleep(backoff.next_ms() / 1_000)
         finally:
             self._watched.discard(shard)
 

@@ -24,6 +24,7 @@ from pynori.errors import InvalidArgument, PynoriError
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import wire_time
 from pynori.server.keyvalue import snapshot_files
 from pynori.server.keyvalue.hosting import Surroundings
@@ -117,8 +118,8 @@ class Schedules:
         since = max((each for each in (plan.created_at, last) if each and each <= now + margin), default=None)
         due = now if since is None else plan.schedule.due(since, since, now).at
         if failed is not None and status.get("Failures") and plan.created_at < failed <= now + margin:
-            pause_ms = limits.SHARD_SNAPSHOT_RETRY_MS * 2 ** min(status["Failures"] - 1, 20)
-            return max(due, failed + timedelta(milliseconds=min(pause_ms, limits.SHARD_SNAPSHOT_RETRY_MS_MAX)))
+            backoff = Backoff(limits.SHARD_SNAPSHOT_RETRY_MS, limits.SHARD_SNAPSHOT_RETRY_MS_MAX)
+            return max(due, failed + timedelta(milliseconds=backoff.nth_ms(status["Failures"])))
         return due
 
     def _is_due_here(self, schedule: Value) -> bool:

@@ -31,6 +31,7 @@ from pynori.runtime.net.channel import Channel
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem, Severity
 from pynori.runtime.system.rand import Rand
+from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import Clock
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.service import Service
@@ -233,14 +234,18 @@ class KvService(Service):
                 self._is_behind = False
             except PynoriError:
                 await asyncio.sleep(limits.SHARD_LOOK_MS / 1_000)
-        pause_ms: int = limits.SHARD_LOOK_MS
+        backoff = Backoff(2 * limits.SHARD_LOOK_MS, limits.DISK_RECOVERY_MS_MAX)
         while True:
             await self._keep_hosting()
             if self._hosting is not None:
                 self._look_at_serving()
                 self._hosting.update_host_from_cluster_state()
                 self._look_at_disk(self._hosting)
-            pause_ms = min(2 * pause_ms, limits.DISK_RECOVERY_MS_MAX) if self._failure else limits.SHARD_LOOK_MS
+            if self._failure:
+                pause_ms = backoff.next_ms()
+            else:
+                backoff.reset()
+                pause_ms = limits.SHARD_LOOK_MS
             await _within(self._changed, pause_ms if self._seeds.is_settled else limits.SHARD_REPORT_MS)
             self._changed.clear()
 

@@ -33,6 +33,7 @@ from pynori.documents.database import Database
 from pynori.errors import PynoriError, lacks_space
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.time.backoff import Backoff
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 
@@ -163,15 +164,14 @@ class DiskWatch(Service):
 
     async def _recover(self) -> None:
         """Reopen what a full disk has stopped. Free space does not show an exhausted quota, so the pauses grow."""
-        pause_ms = limits.DISK_WATCH_MS
+        backoff = Backoff(limits.DISK_WATCH_MS, limits.DISK_RECOVERY_MS_MAX)
         while True:
-            await asyncio.sleep(pause_ms / 1_000)
+            await asyncio.sleep(backoff.next_ms() / 1_000)
             failure, names = self._state.driver.failure, self._databases.stopped_by_full_disk()
             has_stopped = failure is not None and lacks_space(failure)
             if not (has_stopped or names) or self.last is None or self.last.free_bytes < limits.DISK_RESERVE_BYTES // 2:
-                pause_ms = limits.DISK_WATCH_MS
+                backoff.reset()
                 continue
-            pause_ms = min(2 * pause_ms, limits.DISK_RECOVERY_MS_MAX)
             async with self._recovering:
                 if self._is_stopping:
                     return

@@ -24,6 +24,7 @@ from pynori.etl.folders import Folders
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.reporting.problems import Problem
+from pynori.runtime.time.backoff import Backoff
 from pynori.server.base.service import Service
 
 if TYPE_CHECKING:
@@ -64,16 +65,17 @@ class CdcSlots(Service):
         state.listen(self._changed)
 
     async def run(self) -> None:
-        retry_ms = 0
+        backoff = Backoff(limits.TASK_RETRY_MS_MIN, limits.TASK_RETRY_MS_MAX)
         while True:
             self._wake.clear()
             abandoned = self._abandoned()
             for key in abandoned if self._state.driver.is_leader else ():
-                await self._drop(key, is_retry=retry_ms > 0)
+                await self._drop(key, is_retry=backoff.last_ms > 0)
             self._problems = {key: each for key, each in self._problems.items() if key in self._abandoned()}
-            retry_ms = min(max(2 * retry_ms, limits.TASK_RETRY_MS_MIN), limits.TASK_RETRY_MS_MAX) if abandoned else 0
+            if not abandoned:
+                backoff.reset()
             with suppress(TimeoutError):
-                async with asyncio.timeout(retry_ms / 1_000 or None):
+                async with asyncio.timeout(backoff.next_ms() / 1_000 if abandoned else None):
                     await self._wake.wait()
 
     def problems(self) -> list[Problem]:

@@ -14,17 +14,16 @@ from pynori.indexes.feeders import content_digest
 from pynori.indexes.index import Index
 from pynori.indexes.progress import IndexProgress
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.runtime.time.backoff import Backoff
 from pynori.sharding.instance import ShardInstance
 from pynori.sharding.shards import Instance, together
 
 HAS_BUILT: Final = "has built index"
 UNUSED_MS: Final = "index unused"
 ATTEMPTS: Final = "index attempts"
-ASK_S_MIN: Final = 0.02  # between two questions whether another shard has built an index; it doubles
-ASK_S_MAX: Final = 0.25
-ASK_ATTEMPTS_S_MAX: Final = (
-    5.0  # between two questions about the errors of other shards, which may stay behind for long
-)
+ASK_MS_MIN: Final = 20  # between two questions whether another shard has built an index; it doubles
+ASK_MS_MAX: Final = 250
+ASK_ATTEMPTS_MS_MAX: Final = 5_000  # between two questions about the errors of other shards, which may stay behind
 
 GiveUp = Callable[[Index, IndexProgress], None]  # stops an index, and takes the counts of all shards
 
@@ -84,10 +83,9 @@ class ShardIndexes:
 
     async def _wait_for_others(self, index: Index) -> None:
         ready: set[int] = set()
-        pause_s = ASK_S_MIN
+        backoff = Backoff(ASK_MS_MIN, ASK_MS_MAX)
         while not await self._have_others_built(index, ready):
-            await asyncio.sleep(pause_s)
-            pause_s = min(2 * pause_s, ASK_S_MAX)
+            await asyncio.sleep(backoff.next_ms() / 1_000)
             if index.is_deleted or index.successor is not None:
                 return
         self._built_everywhere.add(index)
@@ -131,7 +129,7 @@ class ShardIndexes:
 
     async def _count_errors(self, index: Index, give_up: GiveUp) -> None:
         """Add up the attempts of all shards, and again while one is behind or does not respond."""
-        pause_s = ASK_S_MIN
+        backoff = Backoff(ASK_MS_MIN, ASK_ATTEMPTS_MS_MAX)
         try:
             while not index.is_deleted and index.successor is None and _has_many_errors(index.progress):
                 attempts = await self._attempts_everywhere(index)
@@ -147,8 +145,7 @@ class ShardIndexes:
                     return
                 if not is_behind:
                     return
-                await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, ASK_ATTEMPTS_S_MAX)
+                await asyncio.sleep(backoff.next_ms() / 1_000)
         finally:
             self._in_check.discard(index)
 

@@ -9,6 +9,7 @@ from typing import Final
 from pynori_core.documents import key_of
 
 from pynori import limits
+from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import Clock
 from pynori.server.tasks.etl.pipeline import Failure
 
@@ -22,7 +23,7 @@ class RetrySchedule:
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
         self._keys: set[bytes] = set()
-        self._pause_ms: float = RETRY_PAUSE_MS_MIN
+        self._backoff = Backoff(RETRY_PAUSE_MS_MIN, limits.ETL_RETRY_MS_MAX)
         self._due_ms = math.inf
         self._earliest_ms = -math.inf
 
@@ -31,8 +32,9 @@ class RetrySchedule:
         keys = {key_of(failure.document_id) for failure in failures if failure.is_waiting}
         if keys != self._keys:
             self._keys = keys
-            self._pause_ms = RETRY_PAUSE_MS_MIN
-            self._due_ms = min(self._due_ms, self._clock.monotonic_ms() + self._pause_ms) if keys else math.inf
+            self._backoff.reset()
+            pause_ms = self._backoff.next_ms()
+            self._due_ms = min(self._due_ms, self._clock.monotonic_ms() + pause_ms) if keys else math.inf
 
     def left_ms(self) -> float:
         """Return the time until the next attempt, which is infinite if no document waits."""
@@ -41,6 +43,5 @@ class RetrySchedule:
     def attempted(self, began_ms: float) -> None:
         """Schedule the next attempt, after one that began at this time and has just ended."""
         now_ms = self._clock.monotonic_ms()
-        self._pause_ms = min(2 * self._pause_ms, limits.ETL_RETRY_MS_MAX)
-        self._due_ms = now_ms + self._pause_ms
+        self._due_ms = now_ms + self._backoff.next_ms()
         self._earliest_ms = began_ms + (now_ms - began_ms) / RETRY_TIME_SHARE_MAX
