@@ -14,7 +14,9 @@ from typing import TYPE_CHECKING, TypeVar
 
 from pynori_core.plans import PreparedResult
 
+from pynori.errors import InvalidQuery
 from pynori.queries.prepared.cache import PreparedQueries, QueryBody, Shape, ShapeKey
+from pynori.rql.parser import parse
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
@@ -39,15 +41,17 @@ class DirectQueries(PreparedQueries):
 
     def run_directly(self, body: bytes) -> bytes | None:
         """Return the response to a query's body, or None if the query has to go to the event loop."""
-        may_run_script = body.lower().find(b"select") >= 0  # only the loop limits the time of a script
-        if may_run_script or self._lock.locked():
+        if self._lock.locked():
             return None
         with self._lock:
             outcome = self.try_run(body)
         return outcome.body if isinstance(outcome, PreparedResult) else None
 
     def add_shape(self, key: ShapeKey) -> None:
-        self._run_on_loop(partial(super().add_shape, key))
+        """Note a new shape, unless it may run a script: only the loop limits the time of one."""
+        text = key[0]
+        if not (isinstance(text, str) and _may_run_script(text)):
+            self._run_on_loop(partial(super().add_shape, key))
 
     def refresh(self, shape: Shape, body: QueryBody, metadata_only: bool) -> bool:
         return self._run_on_loop(partial(super().refresh, shape, body, metadata_only))
@@ -64,3 +68,11 @@ class DirectQueries(PreparedQueries):
             return function()
 
         return self._on_loop(run)
+
+
+def _may_run_script(text: str) -> bool:
+    try:
+        query = parse(text)
+    except InvalidQuery:
+        return True
+    return query.select is not None or bool(query.declarations)

@@ -7,10 +7,8 @@ texts of the maps decide about their language and source. This module does not c
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -19,6 +17,7 @@ from pynori import limits
 from pynori.documents.time_rules import archived_rule_in
 from pynori.errors import CompilationError, InvalidArgument
 from pynori.indexes.fields import ALL_FIELDS, FieldOptions, choice
+from pynori.indexes.map_texts import is_script, source_of, words_of
 from pynori.indexes.settings import (
     ANALYZER,
     ARCHIVED_DEFAULT,
@@ -37,12 +36,6 @@ ARCHIVED = "ArchivedDataProcessingBehavior"
 ARCHIVED_RULES = ("ExcludeArchived", "IncludeArchived", "ArchivedOnly")  # in the order of the engine's ArchivedRule
 REPLACEMENT_PREFIX = "ReplacementOf/"
 AUTO_PREFIX = "Auto/"
-
-_COMMENT = re.compile(r"\s+|//[^\n]*|/\*.*?\*/", re.DOTALL)
-_SCRIPT_MAP = re.compile(r"(?:(counters|timeSeries)\s*\.\s*)?map\s*\(")
-_LINQ_START = re.compile(r"(?:from\s+[\w@]+\s+in\s+)?(docs|timeSeries|counters)\b", re.IGNORECASE)
-_SOURCES = {"docs": "Documents", "timeseries": "TimeSeries", "counters": "Counters"}
-_MAPS_CACHED = 256  # statistics ask for the language and the source of every index each time
 
 
 @dataclass(frozen=True, slots=True)
@@ -207,7 +200,15 @@ class IndexDefinition:
     @property
     def reads_attachments(self) -> bool:
         """Whether its maps may read the content of attachments."""
-        return any("loadattachment" in text.lower() for text in (*self.maps, *self.additional_sources.values()))
+        return not self._words_of_maps().isdisjoint(["loadattachment", "loadattachments"])
+
+    @property
+    def may_load_documents(self) -> bool:
+        """Whether its maps may load other documents."""
+        return not self._words_of_maps().isdisjoint(["load", "loadpath", "loaddocument"])
+
+    def _words_of_maps(self) -> frozenset[str]:
+        return words_of((*self.maps, *self.additional_sources.values()), is_script(self.maps[0]))
 
     @property
     def reduce_creates_fields(self) -> bool:
@@ -215,9 +216,9 @@ class IndexDefinition:
         if self.reduce is None:
             return False
         if not is_script(self.maps[0]):
-            return "CreateField" in self.reduce
+            return "createfield" in words_of((self.reduce,), False)
         texts = (self.reduce, *self.maps, *self.additional_sources.values())
-        return any("createField" in text or "$name" in text for text in texts)
+        return not words_of(texts, True).isdisjoint(["createfield", "$name"])
 
     @property
     def keeps_empty(self) -> bool:
@@ -225,6 +226,7 @@ class IndexDefinition:
 
         A geospatial index does, since an order by distance also includes the documents without a location.
         """
+        # Comments count here too. Stored entries depend on this search, so another one would need a rebuild.
         has_places = any("createspatialfield" in text.lower() for text in self.maps)
         return has_places or self._setting(EMPTY_ENTRIES).lower() == "true"
 
@@ -282,34 +284,6 @@ def check_index_name(name: object) -> str:
     if name.lower().startswith(AUTO_PREFIX.lower()):
         raise InvalidArgument(f"the name '{name}' is not permitted: '{AUTO_PREFIX}' is reserved for auto indexes")
     return name
-
-
-@lru_cache(_MAPS_CACHED)
-def is_script(text: str) -> bool:
-    """Whether a map is JavaScript; everything else is taken for C#."""
-    stripped = _without_comments(text)
-    if _SCRIPT_MAP.match(stripped):
-        return True
-    return _LINQ_START.match(stripped) is None and _SCRIPT_MAP.search(text) is not None
-
-
-@lru_cache(_MAPS_CACHED)
-def source_of(text: str) -> str:
-    """The source that a map reads: Documents, TimeSeries or Counters."""
-    stripped = _without_comments(text)
-    match = _SCRIPT_MAP.match(stripped)
-    if match is not None:
-        return _SOURCES[(match.group(1) or "docs").lower()]
-    match = _LINQ_START.match(stripped)
-    return "Documents" if match is None else _SOURCES[match.group(1).lower()]
-
-
-def _without_comments(text: str) -> str:
-    """Return the text without the comments and white space at its start."""
-    position = 0
-    while match := _COMMENT.match(text, position):
-        position = match.end()
-    return text[position:]
 
 
 def _content(definition: IndexDefinition) -> tuple[Any, ...]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from bisect import bisect_right
 from dataclasses import dataclass
@@ -77,6 +78,15 @@ def tokenize(text: str, property_name: str, origin: str = "") -> list[Token]:
         raise failure(text, scanner.offset, str(error), property_name, origin) from None
     scanner.add(END, "")
     return scanner.tokens
+
+
+def first_tokens(text: str, count: int) -> list[Token]:
+    """Return at most `count` tokens from the start of any text. They end before anything that is not C#."""
+    scanner = _Scanner(text)
+    with contextlib.suppress(ValueError):
+        while scanner.offset < len(text) and len(scanner.tokens) < count:
+            scanner.scan(0)
+    return scanner.tokens[:count]
 
 
 class _Scanner:

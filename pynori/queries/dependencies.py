@@ -5,8 +5,11 @@ from __future__ import annotations
 from datetime import datetime
 from typing import Final
 
+from pynori.errors import InvalidQuery
 from pynori.js_syntax.facts import ScriptFacts, facts_of
+from pynori.limits import QUERY_SHORT_TEXT_SIZE_MAX
 from pynori.rql.ast import Query
+from pynori.rql.parser import parse
 
 _VARY_EACH_TIME: Final = frozenset(["now", "random"])  # functions of RQL
 _WITHOUT_SCRIPTS: Final = facts_of()
@@ -30,8 +33,19 @@ def is_volatile(query: Query) -> bool:
 
 
 def reads_cluster_state(text: str) -> bool:
-    """Return whether a query may read compare-exchange values. Requests need this before their text is parsed."""
-    return "cmpxchg" in text.lower()
+    """Return whether a query may read compare-exchange values.
+
+    Every request asks this on the event loop, so only a short text that has the word somewhere is parsed for it.
+    """
+    if "cmpxchg" not in text.lower():
+        return False
+    if len(text) > QUERY_SHORT_TEXT_SIZE_MAX:
+        return True
+    try:
+        query = parse(text)
+    except InvalidQuery:
+        return True  # The request fails where it is planned.
+    return any("cmpxchg" in name.lower() for name in (*query.called_names, *script_facts(query).words))
 
 
 def time_read_by(query: Query, now: datetime) -> str:

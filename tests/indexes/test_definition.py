@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from pynori.errors import CompilationError, InvalidArgument
-from pynori.indexes.definition import IndexDefinition, is_script, source_of
+from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.map_texts import is_script, source_of
 
 MAP = "from u in docs.Users select new { u.Name }"
 
@@ -41,11 +42,33 @@ def test_json_goes_in_and_comes_out_complete() -> None:
         ("from c in counters.Users select new { c.Value }", False, "Counters"),
         ("counters . map('Users', c => ({}))", True, "Counters"),
         ("from map in docs.Maps select new { map.Name }", False, "Documents"),
+        ("from /* each */ c in counters.Users select new { c.Value }", False, "Counters"),
+        ("counters /* all */ .map('Users', c => ({}))", True, "Counters"),
+        ("const remap = map; remap('Users', u => u)", True, "Documents"),
+        ("(from u in docs.Users select new { u.Name }) // was map(u)", False, "Documents"),
+        ('from c in counters.Users select new { Name = "open', False, "Counters"),
+        ("", False, "Documents"),
     ],
 )
 def test_language_and_source_follow_from_the_text(text: str, script: bool, source: str) -> None:
     """The first words of a map say what it is written in and what it reads."""
     assert (is_script(text), source_of(text)) == (script, source)
+
+
+@pytest.mark.parametrize(
+    ("text", "loads_documents", "reads_attachments"),
+    [
+        ("map('Users', u => ({ n: u.Payload /* load(u.Boss), loadAttachment(u, 'a') */ }))", False, False),
+        ("map('Users', u => ({ n: load(u.Boss, 'Users').Name }))", True, False),
+        ("map('Users', u => ({ n: loadAttachments(u).length }))", False, True),
+        ('from u in docs.Users select new { n = u.Payload + "LoadDocument" } // LoadAttachment', False, False),
+        ('from u in docs.Users select new { n = $"{LoadDocument(u.Boss).Name}" }', True, False),
+        ('from u in docs.Users select new { n = LoadAttachment(u, "a").Size }', False, True),
+    ],
+)
+def test_only_code_counts_as_a_load(text: str, loads_documents: bool, reads_attachments: bool) -> None:
+    definition = IndexDefinition.from_json({"Name": "A", "Maps": [text]})
+    assert (definition.may_load_documents, definition.reads_attachments) == (loads_documents, reads_attachments)
 
 
 @pytest.mark.parametrize(
