@@ -140,7 +140,7 @@ class Server:
         if tls is not None:
             self._secure(tls)
         self.nodes = Nodes(state, self.databases.keys.admit, self.databases.removal.vacate, self.renewal)
-        self.seeds = Seeds(state, self.nodes, settings.seed_nodes or ())
+        self.seeds = Seeds(state, self.nodes, settings.seed_nodes or (), self._shards_in_doubt)
         self.addresses = Addresses(state, settings.seed_nodes or (), clock)
         self.cdc_slots = CdcSlots(state, self.databases.etl_folders)
         self._add_cluster_service()
@@ -194,6 +194,9 @@ class Server:
     def _is_damaged(self, key: str) -> bool:
         """Ask the scrubber, which is built after the databases because it needs them."""
         return self.scrubber.is_damaged(key)
+
+    def _shards_in_doubt(self) -> list[int]:
+        return [] if self.kv is None else self.kv.shards_in_doubt()
 
     def _reconnect_key_value_service(self) -> None:
         if self.kv is not None:

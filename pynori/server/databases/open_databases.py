@@ -50,13 +50,8 @@ class OpenDatabases:
         self.is_closing = False  # the server is: nothing is opened any more
         # By lower-case name, from the beginning of an unload to the end of the next load.
         self.unloaded: dict[str, UnloadedDatabase] = {}
-        # Measures the space that copies of shards may take. It blocks. None: the data is in memory.
-        self.spare_bytes: Callable[[], int] | None = None
-        self.on_open: Callable[[Database], None] = lambda database: None  # called before the first request
-        self.on_admit: Callable[[OpenDatabase], None] = lambda opened: None  # the same, with its parts
         self.tenants = tenants
         self.etl_folders = etl_folders
-        self.shard_host: ShardHost | None = None
         self._state = state
         self._clock = clock
         self._open: dict[str, OpenDatabase] = {}  # by lower-case name
@@ -64,6 +59,28 @@ class OpenDatabases:
         self._restarts: dict[str, int] = {}  # how often a database was opened again after a failed sync
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._index_threads = IndexThreads()
+        self._measure_spare_bytes: Callable[[], int] | None = None  # None: the data is in memory
+        self._open_listeners: list[Callable[[Database], None]] = []
+        self._admission_listeners: list[Callable[[OpenDatabase], None]] = []
+        self._shard_host: ShardHost | None = None
+
+    # ------------------------------------------------------------ registration, by services that need this object
+
+    def listen_to_opens(self, listener: Callable[[Database], None]) -> None:
+        """Call a listener with each database that has been opened, before its first request."""
+        self._open_listeners.append(listener)
+
+    def listen_to_admissions(self, listener: Callable[[OpenDatabase], None]) -> None:
+        """Call a listener with each database and its parts, just before requests can find it."""
+        self._admission_listeners.append(listener)
+
+    def register_disk(self, measure_spare_bytes: Callable[[], int]) -> None:
+        """Take the function that measures the space which copies of shards may take. It may block."""
+        self._measure_spare_bytes = measure_spare_bytes
+
+    def register_shard_host(self, host: ShardHost) -> None:
+        """Take what the instances of shards need of their node. Call it before the first database is opened."""
+        self._shard_host = host
 
     # ------------------------------------------------------------ reading
 
@@ -106,7 +123,7 @@ class OpenDatabases:
 
     async def measure_spare_bytes(self) -> int | None:
         """Return how much of the disk copies of shards may take now, or None on a server that has no disk."""
-        return None if self.spare_bytes is None else await asyncio.to_thread(self.spare_bytes)
+        return None if self._measure_spare_bytes is None else await asyncio.to_thread(self._measure_spare_bytes)
 
     def open_databases(self) -> list[OpenDatabase]:
         return list(self._open.values())
@@ -167,13 +184,14 @@ class OpenDatabases:
                 raise DatabaseDoesNotExist(name)
             opened = OpenDatabase(
                 database, record, self._state, self.files.index_path(name), self._index_threads, self._clock,
-                tenants=self.tenants, etl_folders=self.etl_folders, shard_host=self.shard_host,
+                tenants=self.tenants, etl_folders=self.etl_folders, shard_host=self._shard_host,
             )  # fmt: skip
         except BaseException:
             await database.close()
             raise
         await opened.open()
-        self.on_open(database)
+        for listener in self._open_listeners:
+            listener(database)
         return opened
 
     async def admit(self, opened: OpenDatabase) -> None:
@@ -183,7 +201,8 @@ class OpenDatabases:
         if unloaded is not None:
             opened.recall(unloaded)
         self._failures.pop(name.lower(), None)
-        self.on_admit(opened)
+        for listener in self._admission_listeners:
+            listener(opened)
         self._open[name.lower()] = opened
         opened.follow()
         await opened.transactions.catch_up_at_start()

@@ -66,7 +66,6 @@ class KvService(Service):
         self._loop = asyncio.get_running_loop()
         self._settings = settings
         self._seeds = seeds
-        seeds.shards_in_doubt = self.shards_in_doubt
         self._disk_watch = disk_watch
         self.table = ShardTable(state)
         views = Views(self.table, settings)

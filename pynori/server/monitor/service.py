@@ -79,7 +79,7 @@ class Monitor(Service):
         self._tasks = Tasks()
         self._saving: asyncio.Task[None] | None = None
         self._loop = asyncio.get_running_loop()
-        databases.on_admit = lambda opened: self.slow_queries.follow(opened, self.group_id(opened.name))
+        databases.listen_to_admissions(lambda opened: self.slow_queries.follow(opened, self.group_id(opened.name)))
 
     def group_id(self, database: str) -> str:
         """Of the database with this name; "": there is none."""

@@ -85,8 +85,8 @@ class DiskWatch(Service):
         self.last: DiskSpace | None = None  # as the last look found it
         self._device = directory.stat().st_dev
         self._devices: dict[Path, int] = {}  # of the databases' folders
-        databases.on_open = self._opened
-        databases.spare_bytes = lambda: self.measure().spare_bytes
+        databases.listen_to_opens(self._opened)
+        databases.register_disk(lambda: self.measure().spare_bytes)
 
     def _opened(self, database: Database) -> None:
         """A database that is loaded for a write must not take it before the next look."""

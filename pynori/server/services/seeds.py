@@ -40,8 +40,11 @@ class _Answer(msgspec.Struct):
 class Seeds(Service):
     """Joins this node to the cluster of its seeds, and responds to nodes that name this one."""
 
-    def __init__(self, state: ClusterState, nodes: Nodes, seeds: tuple[str, ...]) -> None:
-        self.shards_in_doubt: Callable[[], list[int]] = list  # set by the key-value service
+    def __init__(
+        self, state: ClusterState, nodes: Nodes, seeds: tuple[str, ...], shards_in_doubt: Callable[[], list[int]]
+    ) -> None:
+        """`shards_in_doubt` returns the key-value shards whose replicas on this node may be old or lost."""
+        self._shards_in_doubt = shards_in_doubt
         self._state = state
         self._nodes = nodes
         self._seeds = seeds
@@ -150,7 +153,7 @@ class Seeds(Service):
         answer = _Answer(
             state.server_id, list(self._seeds), is_seeking, leader or "", obstacle=state.obstacle_to_joining()
         )
-        answer.shards_in_doubt = self.shards_in_doubt()
+        answer.shards_in_doubt = self._shards_in_doubt()
         if state.was_removed:  # its cluster is elsewhere
             answer.leader = ""
         if isinstance(url, str):

@@ -83,7 +83,8 @@ class ShardingService(Service):
         self._releasing: dict[str, asyncio.Task[None]] = {}  # by the id of the group
         self._retired_at: dict[str, float] = {}  # by the id of the group
         self._past_operations: deque[tuple[str, Operations]] = deque(maxlen=PAST_OPERATIONS_MAX)
-        self.host = databases.shard_host = ShardHost(self.network, rand, CopySpace(databases.measure_spare_bytes))
+        self.host = ShardHost(self.network, rand, CopySpace(databases.measure_spare_bytes))
+        databases.register_shard_host(self.host)
         state.listen(self._state_changed)
 
     def shards(self, database: str) -> Shards:
