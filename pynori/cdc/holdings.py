@@ -12,7 +12,7 @@ from pynori import limits
 from pynori.documents.attachments import find_attachment
 from pynori.documents.contents import read_content
 from pynori.documents.database import Database
-from pynori.documents.neighbours import ForeignDocument
+from pynori.documents.other_shards import ForeignDocument
 from pynori.documents.script_extensions import answer
 from pynori.errors import with_our_errors
 from pynori.sql.postgresql import Interrupt

@@ -19,7 +19,7 @@ from pynori_core.documents import Applied, Batch, CommandResult, StoredDocument
 from pynori_core.writer import Dispatcher, DocumentWriter, first_patched_id
 
 from pynori.documents.locks import Lock, Locks
-from pynori.documents.neighbours import Neighbours
+from pynori.documents.other_shards import Neighbours
 from pynori.documents.validation import Schemas
 from pynori.errors import DatabaseClosed, DiskFull, PynoriError, from_engine, with_our_errors
 from pynori.runtime.threadsafe.locking import OwningThread

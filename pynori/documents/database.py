@@ -51,7 +51,7 @@ from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind, note_command
 from pynori.documents.locks import Locks
-from pynori.documents.neighbours import BlockingReads, ForeignDocument, Neighbours, as_read
+from pynori.documents.other_shards import BlockingReads, ForeignDocument, Neighbours, as_read
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from pynori.documents.neighbours import BlockingReads
 from pynori.documents.numbers import NO_DOCUMENTS, NumberedDocuments, exists
+from pynori.documents.other_shards import BlockingReads
 from pynori.limits import GIL_STEP_ITEMS
 from pynori.runtime.scheduling import gil
 

@@ -15,7 +15,7 @@ from pynori_core.base import EngineError
 from pynori_core.encoding import FLAGS, Document, JsonCodec
 
 from pynori.documents.extension_lists import CARRIES, list_members
-from pynori.documents.neighbours import ForeignDocument
+from pynori.documents.other_shards import ForeignDocument
 from pynori.errors import PynoriError, from_engine
 from pynori.js.bridge import Write
 from pynori.js.engine import Program

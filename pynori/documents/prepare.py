@@ -25,7 +25,7 @@ from pynori_core.documents import Batch, CommandResult
 
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.locks import Holder, Lock
-from pynori.documents.neighbours import DeferredReads
+from pynori.documents.other_shards import DeferredReads
 from pynori.documents.patch import CheckCommand, DeleteCommand, DeletePrefixCommand, PatchCommand, PutCommand
 from pynori.documents.receipts import Receipt
 from pynori.documents.requests import (

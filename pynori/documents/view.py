@@ -20,7 +20,7 @@ from pynori.documents.deleted_prefixes import DeletedPrefixes
 from pynori.documents.extension_lists import CARRIES, AddedNames, has_final_lists, list_members
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.locks import Locks
-from pynori.documents.neighbours import DeferredReads, Neighbours
+from pynori.documents.other_shards import DeferredReads, Neighbours
 from pynori.documents.patch import CheckCommand, overlaid
 from pynori.errors import DocumentConflict, InvalidArgument, PynoriError, WrongShard, from_engine
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX

@@ -22,8 +22,8 @@ from pynori.cluster.model.sharding import Buckets, Shard, State, bitmap
 from pynori.documents.contents import Content, read_chunk
 from pynori.documents.database import Database
 from pynori.documents.locks import Holder, Lock
-from pynori.documents.neighbours import Fetched, Holds, read_for_neighbour
 from pynori.documents.numbers import has_prefix
+from pynori.documents.other_shards import Fetched, Holds, read_for_neighbour
 from pynori.documents.script_extensions import answer
 from pynori.errors import DatabaseClosed, DatabaseNotRelevant, PynoriError, ShardMoved, with_our_errors
 from pynori.runtime.net.calls import Streamed

@@ -10,7 +10,7 @@ from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.database import Database, StoredDocument
 from pynori.documents.foreign_rows import ForeignRow
-from pynori.documents.neighbours import BlockingReads, ForeignDocument, as_read
+from pynori.documents.other_shards import BlockingReads, ForeignDocument, as_read
 from pynori.errors import with_our_errors
 
 

@@ -24,7 +24,7 @@ from pynori_core.base import let_go
 from pynori_core.bulk import Save
 
 from pynori.documents.database import Database
-from pynori.documents.neighbours import ForeignDocument
+from pynori.documents.other_shards import ForeignDocument
 from pynori.documents.patch import PatchResult
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads

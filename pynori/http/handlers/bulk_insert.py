@@ -22,7 +22,7 @@ from pynori_core.bulk import add_commands
 from pynori_core.encoding import ArrayFramer, Document, blittable_bytes, strict_json
 
 from pynori.documents.database import CommandResult, Database
-from pynori.documents.neighbours import Fetched, ForeignDocument
+from pynori.documents.other_shards import Fetched, ForeignDocument
 from pynori.documents.uploads import Uploads, check_size
 from pynori.documents.view import is_large_document, key
 from pynori.errors import (

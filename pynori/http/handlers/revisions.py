@@ -14,7 +14,7 @@ from pynori_core.documents import DocumentSnapshot, StreamItem
 from pynori.documents.database import Database
 from pynori.documents.flagged_revisions import FlaggedSearch
 from pynori.documents.kinds import Flag, Kind
-from pynori.documents.neighbours import Neighbours
+from pynori.documents.other_shards import Neighbours
 from pynori.documents.revisions import NO_LIMIT, history, included_revisions, json_of, moment_ticks
 from pynori.errors import with_our_errors
 from pynori.http.core.request import Request

@@ -14,7 +14,7 @@ from pynori_core.documents import key_of
 from pynori_core.encoding import parse_json
 
 from pynori import limits
-from pynori.documents.neighbours import ForeignDocument, as_read
+from pynori.documents.other_shards import ForeignDocument, as_read
 from pynori.documents.revisions import included_revisions
 from pynori.errors import LimitExceeded, with_our_errors
 from pynori.http.core.conditions import IF_NONE_MATCH

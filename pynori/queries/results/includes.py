@@ -35,7 +35,7 @@ from pynori.text.filters import lower
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, StoredDocument
 
-    from pynori.documents.neighbours import ForeignDocument
+    from pynori.documents.other_shards import ForeignDocument
 
 AFFIXED = re.compile(r"(?P<path>[^({]+)(?:\((?P<prefix>.*)\)|\[\{0\}(?P<suffix>.*)\])")
 _items_of = msgspec.json.Decoder(list[msgspec.Raw]).decode

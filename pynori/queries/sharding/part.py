@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from pynori_core.index import Ordered
 
 from pynori.documents.database import Database
-from pynori.documents.neighbours import DeferredReads, Neighbours
+from pynori.documents.other_shards import DeferredReads, Neighbours
 from pynori.documents.script_extensions import ANSWERS, Answers
 from pynori.limits import MIB, QUERY_ROWS_BATCH
 from pynori.queries.json_text import decode, encode

@@ -19,7 +19,7 @@ from pynori_core.index import IndexStore
 from pynori import limits
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
-from pynori.documents.neighbours import BlockingReads
+from pynori.documents.other_shards import BlockingReads
 from pynori.documents.script_extensions import ANSWERS
 from pynori.errors import LimitExceeded, PynoriError, ShardMoved
 from pynori.indexes.auto import AutoIndexDefinition, to_build

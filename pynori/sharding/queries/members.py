@@ -13,7 +13,7 @@ import msgspec
 
 from pynori.cluster.model.sharding import ShardMap
 from pynori.documents.counters import check_included
-from pynori.documents.neighbours import Fetched, ForeignDocument, as_read
+from pynori.documents.other_shards import Fetched, ForeignDocument, as_read
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.extensions import WantedExtensions, WantedRevisions, join_names
 from pynori.queries.results.includes import check_included_count, included_member

@@ -20,7 +20,7 @@ from pynori import limits
 from pynori.cdc.holdings import ConflictVersion, Content, Holdings, Mark, Page
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
-from pynori.documents.neighbours import ForeignDocument, as_read
+from pynori.documents.other_shards import ForeignDocument, as_read
 from pynori.errors import Unavailable, with_our_errors
 from pynori.js.bridge import QUESTION
 from pynori.sharding.instance import ShardInstance
