@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from typing import Final
 
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import Shard, State
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.reporting.problems import Problem
@@ -35,9 +35,7 @@ class CopyGuard:
         self._is_copy = False
 
     def follow(self, shard: Shard) -> None:
-        known = shard.topology
-        is_moving_here = self._node in known["Promotables"] and self._node in database_topology.moves(known).values()
-        self._is_copy = shard.state is State.FILLING or is_moving_here
+        self._is_copy = shard.state is State.FILLING or shard.topology.is_move_target(self._node)
         if not self._is_copy:
             self.pause = None
 

@@ -18,7 +18,6 @@ from typing import Final, NamedTuple
 import msgspec
 from pynori_core.documents import Batch
 
-from pynori.cluster.model import database_topology
 from pynori.cluster.model.sharding import Shard
 from pynori.documents import receipts
 from pynori.documents.database import Database
@@ -116,7 +115,7 @@ def raise_failure(results: Iterable[object]) -> None:
 
 
 def instances_of(group: Shard) -> list[Instance]:
-    return [Instance.of(group, node) for node in database_topology.instances(group.topology)]
+    return [Instance.of(group, node) for node in group.topology.instances]
 
 
 async def ask_part_state(shards: Shards, id: bytes, instance: Instance) -> PartState:

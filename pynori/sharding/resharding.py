@@ -14,7 +14,6 @@ from typing import Any, Final
 
 import msgspec
 
-from pynori.cluster.model import database_topology
 from pynori.cluster.model.lineage import common_vector, entries_of
 from pynori.cluster.model.sharding import ORIGINAL, Shard, ShardMap, State
 from pynori.errors import PynoriError, WrongShard
@@ -94,7 +93,7 @@ async def copy_pause(shards: Shards, group: Shard, nodes: Sequence[str]) -> str 
 async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
     """Raise NotReady unless a fence would probably be short, and the targets have the indexes that work now."""
     await _check_copies(shards, shard_map)
-    pauses = (copy_pause(shards, target, database_topology.instances(target.topology)) for target in shard_map.targets)
+    pauses = (copy_pause(shards, target, target.topology.instances) for target in shard_map.targets)
     if pause := next(filter(None, await together(pauses)), None):
         raise NotReady(pause)
     failed_indexes: set[str] = set()
@@ -107,7 +106,7 @@ async def check_nearly_current(shards: Shards, shard_map: ShardMap) -> None:
             raise NotReady("documents are being copied at the rate limit")
         failed_indexes.update(report.index_failures)
     for target in shard_map.targets:
-        if behind := [*target.topology["Promotables"], *target.topology["Rehabs"]]:
+        if behind := [*target.topology.promotables, *target.topology.rehabs]:
             raise NotReady(f"{target.title} is being copied to node {', '.join(behind)}")
     await together(_wait_for_members(shards, target, MEMBERS_WAIT_S) for target in shard_map.targets)
     await together(_catch_up(shards, target, "", INDEX_WAIT_S) for target in shard_map.targets)

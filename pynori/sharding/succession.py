@@ -11,7 +11,6 @@ import asyncio
 from contextlib import suppress
 from typing import Final
 
-from pynori.cluster.model import database_topology
 from pynori.cluster.model.lineage import entries_of
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
@@ -51,12 +50,12 @@ class Succession:
         previous, first = self._moving, shard.members[0]
         own_tag = self._shards.network.node_tag
         self._has_one_copy = shard.has_one_copy
-        self._moving = first if first in database_topology.moves(shard.topology) and first != own_tag else ""
-        retired = [tag for tag in shard.topology["Rehabs"] if database_topology.is_retired(shard.topology, tag)]
+        self._moving = first if first in shard.topology.moves and first != own_tag else ""
+        retired = [tag for tag in shard.topology.rehabs if shard.topology.is_retired(tag)]
         if self._moved not in retired:
             self._moved = ""
         if shard.has_one_copy and not self._moved:  # this instance may have been opened after the move
-            ignored = {own_tag, *database_topology.leaving(shard.topology)}
+            ignored = {own_tag, *shard.topology.leaving}
             previous = next((tag for tag in retired if tag not in ignored), "")
         if previous in retired and not self.awaited:
             self.awaited = self._moved = previous
@@ -87,7 +86,7 @@ class Succession:
 
     async def _has_last_writes(self, shard: Shard, node: str) -> bool:
         present = self._shards.map.group(shard.name)
-        if present is None or not database_topology.is_retired(present.topology, node):
+        if present is None or not present.topology.is_retired(node):
             return True  # it was deleted, or called back
         try:
             report = await report_of(self._shards, shard, node)

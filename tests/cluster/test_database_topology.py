@@ -18,33 +18,32 @@ IDS = ("group", "transactions")
 def of(members: str, promotables: str = "", rehabs: str = "", **fields: Any) -> dt.Topology:
     topology = dt.new(list(members), IDS, False)
     count = len(members + promotables + rehabs)
-    return {
-        **topology, "Promotables": list(promotables), "Rehabs": list(rehabs), "ReplicationFactor": count, **fields,
-    }  # fmt: skip
+    roles = {"Promotables": list(promotables), "Rehabs": list(rehabs)}
+    return dt.Topology({**topology.stored, **roles, "ReplicationFactor": count, **fields})
 
 
 def shape(topology: dt.Topology) -> tuple[str, str, str]:
-    return "".join(topology["Members"]), "".join(topology["Promotables"]), "".join(topology["Rehabs"])
+    return "".join(topology.members), "".join(topology.promotables), "".join(topology.rehabs)
 
 
 def test_members_feed_each_other_and_one_of_them_each_of_the_rest() -> None:
     """A Member sends to all others; each newcomer and each fallen one gets from exactly one; those send to nobody."""
     topology = of("ABC", "D", "E")
-    assert [each for each in dt.destinations(topology, "A") if each in "ABC"] == ["B", "C"]
+    assert [each for each in topology.destinations("A") if each in "ABC"] == ["B", "C"]
     for fed in "DE":
-        feeders = [tag for tag in "ABC" if fed in dt.destinations(topology, tag)]
-        assert feeders == [dt.mentor(topology, fed)]
-        assert dt.destinations(topology, fed) == []
-    assert dt.mentor(topology, "A") is None and dt.mentor(topology, "X") is None
-    assert dt.mentor(of("", "D", "E"), "D") is None
+        feeders = [tag for tag in "ABC" if fed in topology.destinations(tag)]
+        assert feeders == [topology.mentor(fed)]
+        assert topology.destinations(fed) == []
+    assert topology.mentor("A") is None and topology.mentor("X") is None
+    assert of("", "D", "E").mentor("D") is None
 
 
 def test_a_mentor_that_was_asked_for() -> None:
     """The mentor is the one that was asked for as long as it is a Member, and one by the tags otherwise."""
     topology = dt.add(of("ABC"), "D", "B")
-    assert dt.mentor(topology, "D") == "B" and "D" in dt.destinations(topology, "B")
+    assert topology.mentor("D") == "B" and "D" in topology.destinations("B")
     fallen = dt.demote(topology, "B", "gone")
-    assert dt.mentor(fallen, "D") in ("A", "C")
+    assert fallen.mentor("D") in ("A", "C")
     with pytest.raises(InvalidArgument, match="not a member"):
         dt.add(of("AB"), "D", "X")
 
@@ -52,19 +51,19 @@ def test_a_mentor_that_was_asked_for() -> None:
 def test_changes() -> None:
     """Adding, promoting, demoting and removing move a tag from role to role and take what was noted of it along."""
     topology = dt.add(of("AB"), "C")
-    assert shape(topology) == ("AB", "C", "") and topology["ReplicationFactor"] == 3
-    assert topology["PromotablesStatus"] == {"C": dt.WAITING} and dt.role(topology, "C") == "Promotable"
+    assert shape(topology) == ("AB", "C", "") and topology.replication_factor == 3
+    assert topology.statuses == {"C": dt.WAITING} and topology.role("C") == "Promotable"
     topology = dt.promote(topology, "C")
-    assert shape(topology) == ("ABC", "", "") and topology["PromotablesStatus"] == {}
+    assert shape(topology) == ("ABC", "", "") and topology.statuses == {}
     topology = dt.demote(topology, "A", "not seen")
-    assert shape(topology) == ("BC", "", "A") and topology["DemotionReasons"] == {"A": "not seen"}
+    assert shape(topology) == ("BC", "", "A") and topology.reasons == {"A": "not seen"}
     assert shape(dt.promote(topology, "A")) == ("BCA", "", "")
-    assert shape(dt.remove(topology, "A")) == ("BC", "", "") and dt.remove(topology, "A")["ReplicationFactor"] == 2
-    assert dt.remove(topology, "A", shrinks=False)["ReplicationFactor"] == 3
+    assert shape(dt.remove(topology, "A")) == ("BC", "", "") and dt.remove(topology, "A").replication_factor == 2
+    assert dt.remove(topology, "A", shrinks=False).replication_factor == 3
     last = of("A", "B", "C")
     assert shape(dt.remove(last, "A")) == ("C", "B", ""), "who was a Member before has more than a newcomer"
     assert shape(dt.remove(of("A", "B"), "A")) == ("B", "", "")
-    assert dt.instances(dt.remove(of("A"), "A")) == []
+    assert dt.remove(of("A"), "A").instances == []
 
 
 @pytest.mark.parametrize(
@@ -101,8 +100,8 @@ def test_given_by_hand() -> None:
     """What a person sets takes the place of what was there; what was noted of nodes that are gone goes."""
     before = of("AB", "", "C", DemotionReasons={"C": "gone"})
     after = dt.given(before, {"Members": ["C", "A"], "Rehabs": [], "DynamicNodesDistribution": True}, "ABC")
-    assert shape(after) == ("CA", "", "") and after["DemotionReasons"] == {"C": "gone"}
-    assert after["DynamicNodesDistribution"] is True and after["ReplicationFactor"] == 2
+    assert shape(after) == ("CA", "", "") and after.reasons == {"C": "gone"}
+    assert after.is_dynamic is True and after.replication_factor == 2
 
 
 def test_placement_spreads() -> None:
@@ -114,8 +113,8 @@ def test_placement_spreads() -> None:
         members = dt.place(3, [], candidates, [], groups)
         assert len(set(members)) == 3
         groups.append(dt.new(members, IDS, False))
-    counts = [sum(tag in group["Members"] for group in groups) for tag in "ABCDE"]
-    firsts = [sum(tag == group["Members"][0] for group in groups) for tag in "ABCDE"]
+    counts = [sum(tag in group.members for group in groups) for tag in "ABCDE"]
+    firsts = [sum(tag == group.members[0] for group in groups) for tag in "ABCDE"]
     assert max(counts) - min(counts) <= 2 and max(firsts) - min(firsts) <= 2
 
 
@@ -148,9 +147,9 @@ def test_any_changes_leave_a_group_that_can_serve(steps: list[tuple[str, str]]) 
             topology = changes[name](topology, tag)
         except InvalidArgument:
             continue
-        tags = dt.instances(topology)
-        assert len(tags) == len(set(tags)) and (topology["Members"] or not tags)
+        tags = topology.instances
+        assert len(tags) == len(set(tags)) and (topology.members or not tags)
         for field in ("PredefinedMentors", "DemotionReasons", "PromotablesStatus"):
-            assert set(topology[field]) <= set(tags) - set(topology["Members"])
-        for fed in (*topology["Promotables"], *topology["Rehabs"]):
-            assert [each for each in tags if fed in dt.destinations(topology, each)] == [dt.mentor(topology, fed)]
+            assert set(topology.stored[field]) <= set(tags) - set(topology.members)
+        for fed in (*topology.promotables, *topology.rehabs):
+            assert [each for each in tags if fed in topology.destinations(each)] == [topology.mentor(fed)]

@@ -18,8 +18,8 @@ from pynori import limits
 from pynori.cluster.consensus import channels
 from pynori.cluster.membership import gossip
 from pynori.cluster.membership.swim_types import Liveness, SwimKind, SwimMessage
+from pynori.cluster.model.database_topology import Topology
 from pynori.runtime.net.channel import Channel, ChannelClosed
-from pynori.server.parts import replication
 from tests.cluster import cluster_of_nodes
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.robustness.faults.tools import missing
@@ -64,7 +64,7 @@ def links(monkeypatch: pytest.MonkeyPatch) -> Iterator[Links]:
     """Reports come often, and no documents travel."""
     monkeypatch.setattr(limits, "REPORT_MS", 50)
     monkeypatch.setattr(limits, "REPORT_FRESH_MS", 1_000)
-    monkeypatch.setattr(replication, "destinations", lambda topology, tag: [])
+    monkeypatch.setattr(Topology, "destinations", lambda topology, tag: [])
     cuttable_links = Links()
     monkeypatch.setattr(channels, "connect", cuttable_links.connect)
     yield cuttable_links

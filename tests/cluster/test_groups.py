@@ -34,7 +34,7 @@ def test_every_node_of_a_group_makes_its_files(tmp_path: Path) -> None:
     async def steps(cluster: Cluster) -> None:
         nodes = await cluster.of(4)
         created = await nodes[3].server.databases.create({"DatabaseName": "db"}, 3)
-        members = created.topology["Members"]
+        members = created.topology.members
         holders = [node for node in nodes if node.server.node_tag in members]
         assert len(holders) == 3 and members[0] == "D", "of equals the node that was asked comes first"
         assert all(is_open(node) for node in holders)

@@ -310,7 +310,7 @@ def test_a_fresh_node_is_passive_until_its_first_act(tmp_path: Path) -> None:
         assert node.server.node_tag == "?"
         made = [node.server.databases.create({"DatabaseName": name}, 1) for name in ("one", "two")]
         created = await asyncio.gather(*made)
-        assert [each.topology["Members"] for each in created] == [["A"], ["A"]]
+        assert [each.topology.members for each in created] == [["A"], ["A"]]
         shown = node.state.shapes.cluster_topology(node.server.url)
         assert (shown["NodeTag"], shown["CurrentState"], shown["Leader"]) == ("A", "Leader", "A")
         database = node.server.databases.find("one").database

@@ -15,7 +15,6 @@ from pynori.cluster.model import database_topology as dt
 from pynori.cluster.supervision.supervisor import Change, Decision
 from pynori.documents.database import Database
 from pynori.errors import InvalidArgument, RaftConcurrency
-from pynori.server.parts import replication
 from pynori.server.services.disk_watch import DiskSpace
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.waiting import until
@@ -31,7 +30,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, str]]:
     vectors: dict[str, str] = {}
     monkeypatch.setattr(limits, "REPORT_MS", 50)
     monkeypatch.setattr(limits, "REPORT_FRESH_MS", 1_000)
-    monkeypatch.setattr(replication, "destinations", lambda topology, tag: [])
+    monkeypatch.setattr(dt.Topology, "destinations", lambda topology, tag: [])
     monkeypatch.setattr(Database, "change_vector", property(lambda self: vectors.get(self.options.node_tag, "")))
     yield vectors
 
@@ -205,7 +204,7 @@ def test_decisions_of_another_term_come_to_nothing(tmp_path: Path, monkeypatch: 
         before = node.topology()
 
         async def decide(term: int, expected_index: int) -> None:
-            changed = {**node.topology(), "DynamicNodesDistribution": True}
+            changed = dt.with_dynamic(dt.Topology(node.topology()), True)
             change = Change("db", expected_index, changed, [Decision("Reorder", "A", f"term {term}")])
             await node.state.decisions.propose(change, "now", term)
 
@@ -231,9 +230,9 @@ def test_what_others_lack_keeps_its_files(tmp_path: Path, told: dict[str, str]) 
         await until(lambda: nodes[0].state.files.unmade_on("db") == [])
         told.update(A="A:5-a", B="A:5-a", C="A:5-a")
 
-        def one_less(topology: dict[str, object]) -> dict[str, object]:
+        def one_less(topology: dt.Topology) -> dt.Topology:
             told["C"] = "A:5-a, C:1-c"
-            return {**topology, "ReplicationFactor": 2}
+            return dt.with_factor(topology, 2)
 
         await nodes[0].state.records.change_topology("db", one_less)
         await until(lambda: nodes[0].topology()["PromotablesStatus"].get("C") == "Retired")
@@ -265,10 +264,8 @@ def test_a_deletion_that_is_finished_at_the_next_start(
         await group_of(nodes, "AC")
         await until(lambda: nodes[0].state.files.unmade_on("db") == [])
         await nodes[2].stop()
-        topology = dt.remove(nodes[0].topology(), "C")
-        change = Change(
-            "db", topology["Stamp"]["Index"], topology, [Decision("Delete", "C", "why")], {"C": covered}
-        )  # fmt: skip
+        topology = dt.remove(dt.Topology(nodes[0].topology()), "C")
+        change = Change("db", topology.stamp, topology, [Decision("Delete", "C", "why")], {"C": covered})
         await nodes[0].state.decisions.propose(change, "now", nodes[0].state.driver.term)
         told["C"] = "C:1-c"
         await nodes[2].start()

@@ -37,9 +37,8 @@ def group(members: str, promotables: str = "", rehabs: str = "", factor: int = 0
     """Return the topology of a group. Each of the three roles is given as a string of tags."""
     topology = dt.new(list(members), ("g", "t"), bool(fields.pop("dynamic", False)))
     count = factor or len(members + promotables + rehabs)
-    return {
-        **topology, "Promotables": list(promotables), "Rehabs": list(rehabs), "ReplicationFactor": count, **fields,
-    }  # fmt: skip
+    roles = {"Promotables": list(promotables), "Rehabs": list(rehabs)}
+    return dt.Topology({**topology.stored, **roles, "ReplicationFactor": count, **fields})
 
 
 def node(
@@ -78,7 +77,7 @@ def decided(topology: dt.Topology, nodes: dict[str, NodeHealth]) -> Change | Non
 
 
 def shape(topology: dt.Topology) -> str:
-    return "/".join("".join(topology[field]) for field in ("Members", "Promotables", "Rehabs"))
+    return "/".join("".join(topology.stored[field]) for field in ("Members", "Promotables", "Rehabs"))
 
 
 GONE, LATE = node(silent_s=61), node(silent_s=6)
@@ -218,7 +217,7 @@ def test_situations(topology: dt.Topology, nodes: dict[str, NodeHealth], kinds: 
         if decision.kind != "Status" or "Status" in kinds
     ]
     assert ", ".join(actual) == kinds
-    assert shape(change.topology) == after and change.expected_index == topology["Stamp"]["Index"]
+    assert shape(change.topology) == after and change.expected_index == topology.stamp
 
 
 AWAY = node(silent_s=901)
@@ -262,7 +261,7 @@ DYNAMIC: list[tuple[str, dt.Topology, dict[str, NodeHealth], str, str]] = [
     ("a retired one has handed over", RETIRED_B,
      {"A": node(vector=AB), "B": node(vector=B3), "C": node(vector=AB)}, "Delete B", "AC//"),
     ("somebody does not know of it yet",
-     {**RETIRED_B, "Stamp": {"Index": 9, "Term": 1, "LeadersTicks": -2}},
+     dt.stamped(RETIRED_B, 9),
      {"A": node(vector=AB, stamp=9), "B": node(vector=B3, stamp=8), "C": node(vector=AB, stamp=9)}, "", "AC//B"),
     ("a retired one is needed again", group("A", "", "CB", factor=2, dynamic=True,
      PromotablesStatus={"B": dt.RETIRED, "C": "NotResponding"}), {"A": node(), "B": node(), "C": AWAY},
@@ -326,12 +325,12 @@ def test_any_reports(seed: int) -> None:
             change = decided(topology, nodes)
             if change is None:
                 break
-            for tag in set(dt.instances(topology)) - set(dt.instances(change.topology)):
-                assert dt.is_retired(topology, tag), "an instance was deleted while it took writes"
+            for tag in set(topology.instances) - set(change.topology.instances):
+                assert topology.is_retired(tag), "an instance was deleted while it took writes"
                 assert NOW - nodes[tag].seen_ms <= limits.REPORT_FRESH_MS, "a silent instance was deleted"
             topology = change.topology
-            assert topology["Members"], "a group without a Member"
-            assert len(set(dt.instances(topology))) == len(dt.instances(topology))
+            assert topology.members, "a group without a Member"
+            assert len(set(topology.instances)) == len(topology.instances)
             for decision in change.decisions:
                 kinds_by_tag.setdefault(decision.tag, set()).add(decision.kind)
         else:
@@ -384,17 +383,17 @@ def test_a_dead_surplus_does_not_stand_in_for_a_lost_member() -> None:
     topology = dt.leave(group("AB", "C", factor=2, dynamic=True), "C", keeps_files=False, shrinks=False)
     lost = node(silent_s=1_000)
     change = decided(topology, {"A": node(), "B": lost, "C": lost, "D": node()})
-    assert change is not None and "D" in change.topology["Promotables"]
+    assert change is not None and "D" in change.topology.promotables
 
 
 def test_beside_older_nodes_a_surplus_promotable_becomes_a_member_first() -> None:
     """A node of version 0.2.0 takes no notice of the retirement of a Promotable, and would go on accepting writes."""
     nodes = {"A": node(vector=A3), "B": node(vector=A3), "C": node()}
     [waiting] = decide({"db": SURPLUS_C}, nodes, NOW, PERIODS, can_retire_promotables=False)
-    assert shape(waiting.topology) == "AB/C/" and not dt.is_retired(waiting.topology, "C")
+    assert shape(waiting.topology) == "AB/C/" and not waiting.topology.is_retired("C")
     nodes["C"] = node(vector=A3)
     [complete] = decide({"db": waiting.topology}, nodes, NOW, PERIODS, can_retire_promotables=False)
-    assert shape(complete.topology) == "AB//C" and dt.is_retired(complete.topology, "C")
+    assert shape(complete.topology) == "AB//C" and complete.topology.is_retired("C")
 
 
 @pytest.mark.parametrize(
@@ -414,4 +413,4 @@ def test_a_shard_with_one_copy_does_not_return_to_the_node_that_it_has_left(
     nodes = {"A": node(silent_s=61, name=name), "B": node(name=name)}
     changes = decide({name: topology}, nodes, NOW, PERIODS)
     after = changes[0].topology if changes else topology
-    assert after["Members"] == members
+    assert after.members == members

@@ -46,8 +46,8 @@ def test_created_database_is_found_in_any_case(with_server: WithServer, in_memor
 
     async def steps(server: Server) -> None:
         created = await server.databases.create({"DatabaseName": "Shop"}, 1)
-        assert created.name == "Shop" and created.topology["Members"] == ["A"]
-        assert created.raft_index == created.topology["Stamp"]["Index"]
+        assert created.name == "Shop" and created.topology.members == ["A"]
+        assert created.raft_index == created.topology.stamp
         assert server.databases.find("shop") is server.databases.find("SHOP")
         assert server.databases.find("shop").record["DatabaseName"] == "Shop"
         assert server.databases.names() == ["Shop"]

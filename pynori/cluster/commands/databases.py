@@ -24,6 +24,7 @@ from pynori.cluster.commands.compare_exchange import forget_expiry
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding, topology
 from pynori.cluster.model.compare_exchange import TRANSACTIONS, VALUES
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances, values_id
 from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftConcurrency
 
@@ -33,7 +34,7 @@ from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftCon
 def create_alone(view: View, fields: Fields, index: int) -> None:
     """A database of one instance. fields: record, complete but for the stamp of its topology."""
     record = new_record(view, fields)
-    view.put_record({**record, "Topology": stamped(record["Topology"], index)}, index)
+    view.put_record(with_stamped(record, Topology.of_record(record), index), index)
     view.put("creating", record["DatabaseName"].lower(), True)
     # A deletion of an earlier database of this name has ended before this; its note must not meet the new one.
     view.delete("deleting", record["DatabaseName"].lower())
@@ -42,13 +43,13 @@ def create_alone(view: View, fields: Fields, index: int) -> None:
 def create(view: View, fields: Fields, index: int) -> None:
     """fields: record, its members those that the client has named; factor; candidates, away: see `place`."""
     record = backups.with_server_wide(view, new_record(view, fields))
-    asked = record["Topology"]
-    check_nodes(view, asked["Members"])
-    others = (view.get("records", key)["Topology"] for key in view.keys("records"))
+    asked = Topology.of_record(record)
+    check_nodes(view, asked.members)
+    others = (Topology.of_record(view.get("records", key)) for key in view.keys("records"))
     candidates = [tag for tag in fields["candidates"] if tag not in _strangers(view, fields["candidates"])]
-    members = database_topology.place(fields["factor"], asked["Members"], candidates, fields["away"], others)
-    placed = {**asked, "Members": members, "ReplicationFactor": len(members)}
-    view.put_record({**record, "Topology": stamped(placed, index)}, index)
+    members = database_topology.place(fields["factor"], asked.members, candidates, fields["away"], others)
+    placed = database_topology.with_factor(database_topology.with_members(asked, members), len(members))
+    view.put_record(with_stamped(record, placed, index), index)
     view.put("creating", record["DatabaseName"].lower(), {"nodes": members})
 
 
@@ -73,8 +74,9 @@ def _strangers(view: View, tags: Iterable[str]) -> list[str]:
     return [] if known is None else [tag for tag in tags if tag not in topology.nodes(known)]
 
 
-def stamped(changed: Mapping[str, Any], index: int) -> dict[str, Any]:
-    return {**changed, "Stamp": {"Index": index, "Term": 1, "LeadersTicks": -2}}
+def with_stamped(record: Mapping[str, Any], changed: Topology, index: int) -> Record:
+    """Return a copy of a record with a topology that the command with this raft index has changed."""
+    return database_topology.in_record(record, database_topology.stamped(changed, index))
 
 
 # ---------------------------------------------------------------- change
@@ -90,8 +92,9 @@ def update(view: View, fields: Fields, index: int) -> None:
         )
     record = dict(fields["record"])
     record["DatabaseName"] = current["DatabaseName"]
-    if record["Topology"] != current["Topology"]:
-        record["Topology"] = stamped(record["Topology"], index)
+    changed = Topology.of_record(record)
+    if changed != Topology.of_record(current):
+        record = with_stamped(record, changed, index)
     if record.get("Client") is not None and record["Client"] != current.get("Client"):
         record["Client"] = {**record["Client"], "Etag": index}
     view.put_record(record, index)
@@ -100,24 +103,25 @@ def update(view: View, fields: Fields, index: int) -> None:
 def change_topology(view: View, fields: Fields, index: int) -> None:
     """fields: name, topology, expected_index: the raft index in the stamp of the topology when it was read."""
     record = view.record(fields["name"])
-    if record["Topology"]["Stamp"]["Index"] != fields["expected_index"]:
+    stamp = Topology.of_record(record).stamp
+    if stamp != fields["expected_index"]:
         raise RaftConcurrency(
-            f"the topology of database '{fields['name']}' has index {record['Topology']['Stamp']['Index']}, "
+            f"the topology of database '{fields['name']}' has index {stamp}, "
             f"but the change was made from index {fields['expected_index']}"
         )
-    put_topology(view, record, fields["topology"], index)
+    put_topology(view, record, Topology(fields["topology"]), index)
 
 
-def put_topology(view: View, record: Record, changed: Mapping[str, Any], index: int) -> None:
+def put_topology(view: View, record: Record, changed: Topology, index: int) -> None:
     """Give a database another topology. New instances have files to make; those that are gone have none to make."""
-    before, after = instances(record), database_topology.instances(changed)
+    before, after = instances(record), changed.instances
     fresh = [tag for tag in after if tag not in before]
     check_nodes(view, fresh)
     instance_files.forget_unmade(view, record, [tag for tag in before if tag not in after])
     if fresh:
         instance_files.note_unmade(view, record, fresh)
-    released = indexes.release_nodes(record, changed["Members"], index)
-    view.put_record({**released, "Topology": stamped(changed, index)}, index)
+    released = indexes.release_nodes(record, changed.members, index)
+    view.put_record(with_stamped(released, changed, index), index)
     transactions.forget_applied(view, view.record(record["DatabaseName"]))
 
 
@@ -152,7 +156,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     if len(nodes) == len(there):
         _forget_database(view, record, fields.get("keeps_permissions", False))
     else:
-        changed = record["Topology"]
+        changed = Topology.of_record(record)
         for tag in nodes:
             changed = database_topology.remove(changed, tag)
         put_topology(view, record, changed, index)
@@ -171,7 +175,7 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
         if len(instances(record)) == 1:
             _forget_database(view, record)
         else:
-            put_topology(view, record, database_topology.remove(record["Topology"], tag, shrinks), index)
+            put_topology(view, record, database_topology.remove(Topology.of_record(record), tag, shrinks), index)
     instance_files.forget_node(view, tag)
 
 

@@ -14,6 +14,7 @@ from pynori import limits
 from pynori.cluster.commands import levels
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import find_name
 from pynori.cluster.model.shardable import CORRECTIONS, index_refusals
 from pynori.cluster.model.sharding import is_shard
@@ -163,7 +164,7 @@ def _deployment(record: Mapping[str, Any], now: str, index: int) -> dict[str, An
             "StartedAt": None if number else now,
             "FinishedAt": None,
         }
-        for number, node in enumerate(record["Topology"]["Members"])
+        for number, node in enumerate(Topology.of_record(record).members)
     }
     return {"ActiveDeployments": nodes, "RaftIndexChange": index}
 

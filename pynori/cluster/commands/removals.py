@@ -13,6 +13,7 @@ from pynori.cluster.commands import databases, instance_files, levels, superviso
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, instances
 from pynori.errors import OperationFailed, RaftConcurrency
 
@@ -25,8 +26,8 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
     the replication factor follows; reason, at: for people. Raises: RaftConcurrency, OperationFailed.
     """
     record, tag, keeper = view.record(fields["name"]), fields["node"], fields["keeper"]
-    known = record["Topology"]
-    if known["Stamp"]["Index"] != fields["expected_index"]:
+    known = Topology.of_record(record)
+    if known.stamp != fields["expected_index"]:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since the hand-over")
     changed = database_topology.hand_over(known, tag, keeper, fields["shrinks"])
     databases.put_topology(view, record, changed, index)
@@ -44,7 +45,7 @@ def delete_database(view: View, fields: Fields, index: int) -> bool:
     fields: as for `databases.delete`; expected_index: in the stamp of the topology that had just these nodes.
     """
     record = view.get("records", fields["name"].lower())
-    if record is not None and record["Topology"]["Stamp"]["Index"] != fields["expected_index"]:
+    if record is not None and Topology.of_record(record).stamp != fields["expected_index"]:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since its nodes were read")
     levels.note_level(view, Feature.GUARDED_REMOVALS)
     return databases.delete(view, fields, index)

@@ -15,6 +15,7 @@ from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections, index_refusals
 from pynori.cluster.model.sharding import KEPT_SHARDS, ORIGINAL, SHARD, SHARDED_DATABASE, Shard, ShardMap, State
@@ -168,7 +169,7 @@ def release(view: View, fields: Fields, index: int) -> None:
 def refuse_retired(shard_map: ShardMap) -> None:
     """A new database would not use the kept folder of a retired group, which may have writes that the others lack."""
     if retired := shard_map.retired:
-        nodes = sorted({node for group in retired for node in database_topology.instances(group.topology)})
+        nodes = sorted({node for group in retired for node in group.topology.instances})
         raise OperationFailed(
             f"the old shards of database '{shard_map.name}' on node {', '.join(nodes)} have yet to hand over, so its "
             "files cannot be kept. Try again when they are gone."
@@ -181,7 +182,7 @@ def _note_kept(view: View, settings: Mapping[str, Any], shards: Sequence[Shard] 
     shards: those whose folders a new database of its name is to use.
     """
     described = [
-        {"Number": shard.number, "Buckets": shard.buckets, "Members": database_topology.complete_copies(shard.topology)}
+        {"Number": shard.number, "Buckets": shard.buckets, "Members": shard.topology.complete_copies}
         for shard in shards
         if shard.number != ORIGINAL
     ]
@@ -216,16 +217,17 @@ def _add_group(view: View, like: Record, number: int, group: Mapping[str, Any], 
     name = sharding.group_name(like[SHARDED_DATABASE]["Name"], number)
     nodes: list[str] = group["Members"]
     databases.check_nodes(view, nodes)
-    ids = (group["Id"], like["Topology"]["ClusterTransactionIdBase64"])
+    model = Topology.of_record(like)
+    ids = (group["Id"], model.transactions_id)
     members = nodes[:1] if state is State.FILLING else nodes
-    topology = database_topology.new(members, ids, like["Topology"]["DynamicNodesDistribution"])
+    topology = database_topology.new(members, ids, model.is_dynamic)
     for tag in nodes[len(members) :]:
         topology = database_topology.add(topology, tag)
     own = {"Number": number, "Buckets": group["Buckets"], "State": state.value, "Since": index}
     if group.get("Lineage"):  # of a restored shard
         own["Lineage"] = group["Lineage"]
     record = {**sharding.shared_fields(like), "DatabaseName": name, "RollingIndexes": {}, SHARD: own}
-    view.put_record({**record, "Topology": databases.stamped(topology, index)}, index)
+    view.put_record(databases.with_stamped(record, topology, index), index)
     view.put("creating", name.lower(), {"nodes": nodes})
 
 
@@ -304,5 +306,5 @@ def _set_state(view: View, name: str, state: State, index: int) -> None:
     """Change the state of a group. A target that begins to serve gets a new stamp, which clients notice."""
     record = view.record(name)
     if sharding.state_of(record) is State.FILLING:
-        record = {**record, "Topology": databases.stamped(record["Topology"], index)}
+        record = databases.with_stamped(record, Topology.of_record(record), index)
     view.put_record({**record, SHARD: {**record[SHARD], "State": state.value, "Since": index}}, index)

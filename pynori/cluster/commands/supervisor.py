@@ -10,6 +10,7 @@ from pynori import limits
 from pynori.cluster.commands import databases, instance_files, levels
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model.database_topology import Topology
 from pynori.errors import OperationFailed, RaftConcurrency
 
 SETTINGS = "supervisor"  # key of the table `cluster`
@@ -28,10 +29,11 @@ def change(view: View, fields: Fields, index: int) -> None:
     if (view.get("cluster", SETTINGS) or {}).get("suspended"):
         raise OperationFailed("the supervisor is suspended")
     record = view.record(fields["name"])
-    if record["Topology"]["Stamp"]["Index"] != fields["expected_index"]:
+    if Topology.of_record(record).stamp != fields["expected_index"]:
         raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since the decision")
-    databases.put_topology(view, record, fields["topology"], index)
-    if "Silent" in fields["topology"]:  # an older node would not know who runs a task
+    changed = Topology(fields["topology"])
+    databases.put_topology(view, record, changed, index)
+    if changed.silent:  # an older node would not know who runs a task
         levels.note_level(view, Feature.TASK_TAKEOVER)
     if fields["deleted"]:
         instance_files.note_unremoved(view, record, fields["deleted"], index, fields["deleted"])

@@ -1,6 +1,7 @@
 """The topology of a database: which nodes have an instance, in which role and order. Pure values in and out.
 
-It is the field `Topology` of a database's record. The instances of a database are called its group.
+It is the field `Topology` of a database's record. The instances of a database are called its group. Only this module
+knows the names in that JSON: all other code reads the attributes of `Topology`, and changes it with the functions here.
 
 - A *Member* has everything, serves clients, and sends what it has to the others. Clients prefer Members in their order.
 - A *Promotable* is new and has yet to get everything. A *Rehab* is a Member that has fallen. One Member, the mentor,
@@ -24,14 +25,16 @@ from __future__ import annotations
 
 import zlib
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import Any
+from dataclasses import dataclass
+from typing import Any, Final
 
+from pynori.cluster.model.stored_json import as_integer, as_list, as_object
 from pynori.errors import InvalidArgument, OperationFailed
 
-Topology = dict[str, Any]
+FIELD: Final = "Topology"  # in the record of a database
+LISTS_OF_NODES: Final = ("Members", "Promotables", "Rehabs", "PriorityOrder")
+_NOTES_BY_NODE: Final = ("PredefinedMentors", "DemotionReasons", "PromotablesStatus")
 
-MEMBERS, PROMOTABLES, REHABS = "Members", "Promotables", "Rehabs"
-ROLES = {MEMBERS: "Member", PROMOTABLES: "Promotable", REHABS: "Rehab"}
 WAITING = "WaitingForFirstPromotion"  # what a Promotable is shown to do until the supervisor knows more
 RETIRED = "Retired"  # of a Rehab or a Promotable: it sends what it has, and goes then
 DRAINED = "Drained"
@@ -43,9 +46,153 @@ NO_MENTOR = "WaitingForMentor"
 _CLIENT_STATUSES = {NOT_OPEN: "WaitingForResponse", NO_MENTOR: "WaitingForResponse", RETIRED: "Ok", DRAINED: "Ok"}
 
 
+@dataclass(frozen=True, slots=True)
+class Departure:
+    """How a retired instance is to go."""
+
+    keeps_files: bool
+    shrinks: bool  # the replication factor follows
+
+
+class Topology:
+    """The topology of one group, read from its JSON. Its lists and tables are shared, and must not be changed.
+
+    Reading never raises, because commands of the state machine read too: a field that is missing, null or of another
+    type counts as empty. `stored` is the JSON itself, with its unknown fields and its order of keys. That is what goes
+    into records, commands and responses. The class is not a dataclass, so that no encoder accepts it by mistake.
+    """
+
+    def __init__(self, stored: Mapping[str, Any]) -> None:
+        self.stored: Final = stored
+        self.group_id: Final = str(stored.get("DatabaseTopologyIdBase64", ""))
+        self.transactions_id: Final = str(stored.get("ClusterTransactionIdBase64", ""))
+        self.stamp: Final = as_integer(as_object(stored.get("Stamp")).get("Index"))
+        self.replication_factor: Final = as_integer(stored.get("ReplicationFactor"))
+        self.is_dynamic: Final = bool(stored.get("DynamicNodesDistribution"))  # the supervisor may move instances
+
+        self.members: Final[list[str]] = as_list(stored.get("Members"))
+        self.promotables: Final[list[str]] = as_list(stored.get("Promotables"))
+        self.rehabs: Final[list[str]] = as_list(stored.get("Rehabs"))
+        self.priority_order: Final[list[str]] = as_list(stored.get("PriorityOrder"))  # empty: no order is fixed
+        self.paused: Final[list[str]] = as_list(stored.get("PausedReplication"))
+        self.silent: Final[list[str]] = as_list(stored.get("Silent"))  # some may have ceased to be Members
+
+        # These tables are by the tag of an instance.
+        self.asked_mentors: Final[Mapping[str, str]] = as_object(stored.get("PredefinedMentors"))
+        self.statuses: Final[Mapping[str, str]] = as_object(stored.get("PromotablesStatus"))
+        self.reasons: Final[Mapping[str, str]] = as_object(stored.get("DemotionReasons"))
+        self.moves: Final[Mapping[str, str]] = as_object(stored.get("Moves"))
+
+    @classmethod
+    def of_record(cls, record: Mapping[str, Any]) -> Topology:
+        """Read the topology of a record. Code that runs for each request asks `DatabaseRecords.topology` instead."""
+        return cls(as_object(record.get(FIELD)))
+
+    def is_read_from(self, record: Mapping[str, Any]) -> bool:
+        """Return whether a record holds the very JSON that this was read from, so that it need not be read again."""
+        return record.get(FIELD) is self.stored
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Topology) and self.stored == other.stored
+
+    def __repr__(self) -> str:
+        return f"Topology({self.stored!r})"
+
+    @property
+    def instances(self) -> list[str]:
+        """The tags of the nodes that have an instance, or are to have one."""
+        return [*self.members, *self.promotables, *self.rehabs]
+
+    @property
+    def by_role(self) -> dict[str, list[str]]:
+        """The tags of the instances under `Member`, `Promotable` and `Rehab`."""
+        return {"Member": self.members, "Promotable": self.promotables, "Rehab": self.rehabs}
+
+    @property
+    def complete_copies(self) -> list[str]:
+        """The nodes whose instances have had all documents at some time and are to stay, the Members first."""
+        return [tag for tag in (*self.members, *self.rehabs) if not self.is_retired(tag)]
+
+    @property
+    def leaving(self) -> dict[str, Departure]:
+        """The terms of the retired instances that an operator removes, by tag."""
+        return {
+            tag: Departure(bool(as_object(terms).get("KeepsFiles")), bool(as_object(terms).get("Shrinks")))
+            for tag, terms in _stored_departures(self).items()
+        }
+
+    def role(self, tag: str) -> str | None:
+        """Return `Member`, `Promotable` or `Rehab`, or None when the node has no instance."""
+        return next((role for role, tags in self.by_role.items() if tag in tags), None)
+
+    def is_retired(self, tag: str) -> bool:
+        """Return whether the instance only hands over what it has, and goes then."""
+        return tag not in self.members and self.statuses.get(tag) == RETIRED
+
+    def is_drained(self, tag: str) -> bool:
+        """Return whether the instance stays a Rehab because its node is drained."""
+        return tag in self.rehabs and self.statuses.get(tag) == DRAINED
+
+    def is_move_target(self, tag: str) -> bool:
+        """Return whether the instance is being filled in order to replace another one."""
+        return tag in self.promotables and tag in self.moves.values()
+
+    def mentor(self, tag: str) -> str | None:
+        """Return the Member that feeds an instance; None for a Member, a retired one, and where there is no Member.
+
+        That is the one asked for, else one that depends on the tags alone, so that it moves only when it is lost.
+        """
+        if tag in self.members or tag not in self.instances or not self.members or self.is_retired(tag):
+            return None
+        asked = self.asked_mentors.get(tag)
+        if asked in self.members:
+            return asked
+        return max(self.members, key=lambda member: (zlib.crc32(f"{member}/{tag}".encode()), member))
+
+    def destinations(self, tag: str) -> list[str]:
+        """Return the siblings that the instance on `tag` sends to.
+
+        A Member: all other Members, and those whose mentor it is. A retired or drained one: the Members. Else nobody.
+        """
+        if tag not in self.members:
+            return list(self.members) if self.is_retired(tag) or self.is_drained(tag) else []
+        fed = [other for other in (*self.promotables, *self.rehabs) if self.mentor(other) == tag]
+        return [*(member for member in self.members if member != tag), *fed]
+
+    def task_runner(self, member: str, number: int) -> str:
+        """Return the Member that runs a task of `member`: itself, unless it is silent. `number` spreads such tasks."""
+        if member not in self.silent or member not in self.members:
+            return member
+        others = sorted(set(self.members) - set(self.silent))
+        return others[number % len(others)] if others else member
+
+    def for_clients(self) -> dict[str, Any]:
+        """Return the JSON as responses have it. `DemotionReasons` tells more than its statuses."""
+        statuses = {tag: status_for_clients(status) for tag, status in self.statuses.items()}
+        return {**self.stored, "PromotablesStatus": statuses}
+
+
+def group_id(record: Mapping[str, Any]) -> str:
+    """Return the `group_id` of a record's topology without reading the rest. Each compare-exchange key contains it."""
+    return str(record[FIELD]["DatabaseTopologyIdBase64"])
+
+
+def status_for_clients(status: str) -> str:
+    """Return the status of an instance under a name that RavenDB's clients know."""
+    return _CLIENT_STATUSES.get(status, status)
+
+
+def _stored_departures(topology: Topology) -> dict[str, Any]:
+    """Return the entries of `Leaving` that are not out of date, as they are stored."""
+    return {tag: terms for tag, terms in as_object(topology.stored.get("Leaving")).items() if topology.is_retired(tag)}
+
+
+# ---------------------------------------------------------------- writing the JSON
+
+
 def new(members: Sequence[str], ids: tuple[str, str], is_dynamic: bool) -> Topology:
     """The topology of a new group. ids: of the group and of its cluster-wide transactions, base64."""
-    return {
+    stored = {
         "Members": list(members),
         "Promotables": [],
         "Rehabs": [],
@@ -59,259 +206,222 @@ def new(members: Sequence[str], ids: tuple[str, str], is_dynamic: bool) -> Topol
         "ClusterTransactionIdBase64": ids[1],
         "PriorityOrder": [],
     }
+    return Topology(stored)
 
 
-# ---------------------------------------------------------------- reading
+def in_record(record: Mapping[str, Any], topology: Topology) -> dict[str, Any]:
+    """Return a copy of a record that has this topology."""
+    return {**record, FIELD: topology.stored}
 
 
-def instances(topology: Mapping[str, Any]) -> list[str]:
-    """Tags of the nodes that have an instance, or are to have one."""
-    return [*topology["Members"], *topology["Promotables"], *topology["Rehabs"]]
+def _with(topology: Topology, **fields: object) -> Topology:
+    """Replace fields of the JSON. The others, and the order of all, stay as they are."""
+    return Topology({**topology.stored, **fields})
 
 
-def role(topology: Mapping[str, Any], tag: str) -> str | None:
-    """`Member`, `Promotable` or `Rehab`; None when the node has no instance."""
-    return next((name for field, name in ROLES.items() if tag in topology[field]), None)
+def _with_optional(topology: Topology, field: str, value: Collection[str]) -> Topology:
+    """Replace a field that is left out while it is empty."""
+    if value:
+        return _with(topology, **{field: value})
+    return Topology({name: stored for name, stored in topology.stored.items() if name != field})
 
 
-def mentor(topology: Mapping[str, Any], tag: str) -> str | None:
-    """The Member that feeds the instance on `tag`; None for a Member, a retired one, and where there is no Member.
-
-    The one that was asked for, else one that depends on the tags alone, so that it moves only when it is lost itself.
-    """
-    members: list[str] = topology["Members"]
-    if tag in members or tag not in instances(topology) or not members or is_retired(topology, tag):
-        return None
-    asked = topology["PredefinedMentors"].get(tag)
-    if asked in members:
-        return str(asked)
-    return max(members, key=lambda member: (zlib.crc32(f"{member}/{tag}".encode()), member))
+def stamped(topology: Topology, index: int) -> Topology:
+    """Return the topology as the command with this raft index stores it."""
+    return _with(topology, Stamp={"Index": index, "Term": 1, "LeadersTicks": -2})
 
 
-def destinations(topology: Mapping[str, Any], tag: str) -> list[str]:
-    """The siblings that the instance on `tag` sends to.
-
-    A Member: all other Members, and those whose mentor it is. A retired or drained one: the Members. Else nobody.
-    """
-    if tag not in topology["Members"]:
-        return list(topology["Members"]) if is_retired(topology, tag) or is_drained(topology, tag) else []
-    fed = [each for each in (*topology["Promotables"], *topology["Rehabs"]) if mentor(topology, each) == tag]
-    return [*(each for each in topology["Members"] if each != tag), *fed]
+def with_members(topology: Topology, members: Sequence[str]) -> Topology:
+    return _with(topology, Members=list(members))
 
 
-def is_retired(topology: Mapping[str, Any], tag: str) -> bool:
-    """Whether the instance only hands over what it has, and goes then."""
-    return tag not in topology["Members"] and topology.get("PromotablesStatus", {}).get(tag) == RETIRED
+def with_factor(topology: Topology, replication_factor: int) -> Topology:
+    return _with(topology, ReplicationFactor=replication_factor)
 
 
-def leaving(topology: Mapping[str, Any]) -> dict[str, dict[str, bool]]:
-    """Return the terms of the retired instances that an operator removes, by tag."""
-    return {tag: terms for tag, terms in topology.get("Leaving", {}).items() if is_retired(topology, tag)}
+def with_dynamic(topology: Topology, is_dynamic: bool) -> Topology:
+    return _with(topology, DynamicNodesDistribution=is_dynamic)
 
 
-def complete_copies(topology: Mapping[str, Any]) -> list[str]:
-    """Return the nodes whose instances have had all documents at some time and are to stay, the Members first."""
-    return [tag for tag in (*topology["Members"], *topology["Rehabs"]) if not is_retired(topology, tag)]
+def with_moves(topology: Topology, moves: Mapping[str, str]) -> Topology:
+    return _with_optional(topology, "Moves", dict(moves))
 
 
-def silent(topology: Mapping[str, Any]) -> list[str]:
-    """Return the Members whose tasks the others have taken over."""
-    return [tag for tag in topology.get("Silent", ()) if tag in topology["Members"]]
+def with_paused(topology: Topology, tags: Sequence[str]) -> Topology:
+    return _with_optional(topology, "PausedReplication", list(tags))
 
 
-def task_runner(topology: Mapping[str, Any], member: str, number: int) -> str:
-    """Return the Member that runs a task of `member`: itself, unless it is silent. `number` spreads such tasks."""
-    if member not in topology.get("Silent", ()):
-        return member
-    away = silent(topology)
-    others = sorted(set(topology["Members"]) - set(away))
-    return others[number % len(others)] if member in away and others else member
+def with_silent(topology: Topology, tags: Sequence[str]) -> Topology:
+    return _with_optional(topology, "Silent", list(tags))
 
 
-def is_drained(topology: Mapping[str, Any], tag: str) -> bool:
-    return tag in topology["Rehabs"] and topology["PromotablesStatus"].get(tag) == DRAINED
-
-
-def moves(topology: Mapping[str, Any]) -> dict[str, str]:
-    return dict(topology.get("Moves", {}))
-
-
-def paused(topology: Mapping[str, Any]) -> list[str]:
-    return list(topology.get("PausedReplication", ()))
+def of_orchestrators(like: Topology, nodes: Sequence[str], id: str, replication_factor: int, stamp: int) -> Topology:
+    """Return the topology that clients see of the sharded database `id`. `like` is that of one of its shards."""
+    shown = new(nodes, (id, like.transactions_id), like.is_dynamic)
+    stored_stamp = {**as_object(like.stored.get("Stamp")), "Index": stamp}
+    return _with(shown, ReplicationFactor=replication_factor, Stamp=stored_stamp)
 
 
 # ---------------------------------------------------------------- changes
 
 
-def with_field(topology: Mapping[str, Any], name: str, value: Collection[str]) -> Topology:
-    """Set a field that is left out while it is empty."""
-    return {**topology, name: value} if value else {field: each for field, each in topology.items() if field != name}
-
-
-def move(topology: Mapping[str, Any], source: str, target: str, asked_mentor: str | None = None) -> Topology:
+def move(topology: Topology, source: str, target: str, asked_mentor: str | None = None) -> Topology:
     """A new instance on `target`. When it is a Member, the supervisor retires the one on `source`."""
-    return with_field(add(topology, target, asked_mentor, grows=False), "Moves", {**moves(topology), source: target})
+    return with_moves(add(topology, target, asked_mentor, grows=False), {**topology.moves, source: target})
 
 
-def drain(topology: Mapping[str, Any], tag: str) -> Topology:
+def drain(topology: Topology, tag: str) -> Topology:
     """Of a Member or a Rehab."""
-    changed = topology if tag in topology["Rehabs"] else demote(topology, tag, "")
+    changed = topology if tag in topology.rehabs else demote(topology, tag, "")
     return set_status(changed, tag, DRAINED, "its node is drained")
 
 
-def undrain(topology: Mapping[str, Any], tag: str) -> Topology:
-    return set_status(topology, tag, WAITING, UNDRAINED) if is_drained(topology, tag) else dict(topology)
+def undrain(topology: Topology, tag: str) -> Topology:
+    return set_status(topology, tag, WAITING, UNDRAINED) if topology.is_drained(tag) else topology
 
 
-def add(topology: Mapping[str, Any], tag: str, asked_mentor: str | None = None, grows: bool = True) -> Topology:
+def add(topology: Topology, tag: str, asked_mentor: str | None = None, grows: bool = True) -> Topology:
     """A new instance, to be fed; without any other it is a Member. grows: the replication factor follows."""
-    if tag in instances(topology):
+    if tag in topology.instances:
         raise InvalidArgument(f"node '{tag}' already has an instance of the database")
-    if asked_mentor and asked_mentor not in topology["Members"]:
+    if asked_mentor and asked_mentor not in topology.members:
         raise InvalidArgument(f"node '{asked_mentor}' is not a member of the database, so it cannot be the mentor")
-    changed = dict(topology)
-    if not instances(topology):
-        changed["Members"] = [tag]
+    if not topology.instances:
+        changed = with_members(topology, [tag])
     else:
-        changed["Promotables"] = [*topology["Promotables"], tag]
-        changed["PromotablesStatus"] = {**topology["PromotablesStatus"], tag: WAITING}
+        statuses = {**topology.statuses, tag: WAITING}
+        changed = _with(topology, Promotables=[*topology.promotables, tag], PromotablesStatus=statuses)
         if asked_mentor:
-            changed["PredefinedMentors"] = {**topology["PredefinedMentors"], tag: asked_mentor}
+            changed = _with(changed, PredefinedMentors={**topology.asked_mentors, tag: asked_mentor})
     if grows:
-        changed["ReplicationFactor"] = max(topology["ReplicationFactor"], len(instances(changed)))
+        changed = with_factor(changed, max(topology.replication_factor, len(changed.instances)))
     return changed
 
 
-def remove(topology: Mapping[str, Any], tag: str, shrinks: bool = True) -> Topology:
+def remove(topology: Topology, tag: str, shrinks: bool = True) -> Topology:
     """Without the instance on `tag`; a Rehab takes the place of the last Member. shrinks: the factor follows.
 
     Commands of all levels apply this, so it leaves the fields alone that nodes below level 4 do not know.
     """
-    if tag not in instances(topology):
+    if tag not in topology.instances:
         raise InvalidArgument(f"node '{tag}' has no instance of the database")
     changed = _without(topology, tag)
-    left = instances(changed)
+    left = changed.instances
     if shrinks:
-        changed["ReplicationFactor"] = max(1, min(topology["ReplicationFactor"] - 1, len(left)))
-    if left and not changed["Members"]:
+        changed = with_factor(changed, max(1, min(topology.replication_factor - 1, len(left))))
+    if left and not changed.members:
         # Somebody has to answer; of what there is, a former Member has the most.
-        changed = _as_member(changed, left[0] if not changed["Rehabs"] else changed["Rehabs"][0])
+        changed = _as_member(changed, (changed.rehabs or left)[0])
     return changed
 
 
-def hand_over(topology: Mapping[str, Any], tag: str, keeper: str, shrinks: bool) -> Topology:
+def only_on(topology: Topology, tag: str) -> Topology:
+    """Return the topology with one Member and no other instance. The replication factor stays."""
+    alone = _with(topology, Members=[tag], Promotables=[], Rehabs=[], PriorityOrder=[])
+    alone = _with(alone, PredefinedMentors={}, DemotionReasons={}, PromotablesStatus={})
+    return with_paused(with_moves(alone, {}), [])
+
+
+def hand_over(topology: Topology, tag: str, keeper: str, shrinks: bool) -> Topology:
     """Return the topology without the instance on `tag`. Raises OperationFailed unless `keeper` has a complete copy."""
-    if keeper == tag or keeper not in complete_copies(topology):
+    if keeper == tag or keeper not in topology.complete_copies:
         raise OperationFailed(f"node {keeper} has no complete copy of the database, so the one on node {tag} must stay")
-    changed = remove(promote(topology, keeper) if topology["Members"] == [tag] else topology, tag, shrinks)
+    changed = remove(promote(topology, keeper) if topology.members == [tag] else topology, tag, shrinks)
     return not_leaving(changed, tag)
 
 
-def leave(topology: Mapping[str, Any], tag: str, keeps_files: bool, shrinks: bool) -> Topology:
+def leave(topology: Topology, tag: str, keeps_files: bool, shrinks: bool) -> Topology:
     """Retire an instance that an operator removes; never the last Member."""
-    changed = demote(topology, tag, "") if tag in topology["Members"] else topology
+    changed = demote(topology, tag, "") if tag in topology.members else topology
     changed = set_status(changed, tag, RETIRED, "it is being removed, and goes once it has sent everything")
-    return {**changed, "Leaving": {**leaving(topology), tag: {"KeepsFiles": keeps_files, "Shrinks": shrinks}}}
+    terms = {"KeepsFiles": keeps_files, "Shrinks": shrinks}
+    return _with(changed, Leaving={**_stored_departures(topology), tag: terms})
 
 
-def stay(topology: Mapping[str, Any], tag: str, before: Mapping[str, Any]) -> Topology:
+def stay(topology: Topology, tag: str, before: Topology) -> Topology:
     """Undo `leave`, which was applied to the topology `before`."""
-    if tag not in leaving(topology):
-        return dict(topology)
-    if tag in before["Members"]:
+    if tag not in topology.leaving:
+        return topology
+    if tag in before.members:
         changed = promote(topology, tag)
-        return {**changed, "Members": ordered(changed["Members"], before["Members"])}
-    status, reason = before["PromotablesStatus"].get(tag, WAITING), before["DemotionReasons"].get(tag, "")
+        return with_members(changed, ordered(changed.members, before.members))
+    status, reason = before.statuses.get(tag, WAITING), before.reasons.get(tag, "")
     return not_leaving(set_status(topology, tag, status, reason), tag)
 
 
-def not_leaving(topology: Mapping[str, Any], tag: str) -> Topology:
+def not_leaving(topology: Topology, tag: str) -> Topology:
     """Return the topology without the terms of a removal of `tag`, and without any that are out of date."""
-    return with_field(topology, "Leaving", {other: terms for other, terms in leaving(topology).items() if other != tag})
+    return _with_optional(topology, "Leaving", _without_key(_stored_departures(topology), tag))
 
 
-def promote(topology: Mapping[str, Any], tag: str) -> Topology:
+def promote(topology: Topology, tag: str) -> Topology:
     """Make an instance a Member, the last in order, or at its place where the order is fixed."""
-    if tag in topology["Members"]:
-        return dict(topology)
-    if tag not in instances(topology):
+    if tag in topology.members:
+        return topology
+    if tag not in topology.instances:
         raise InvalidArgument(f"node '{tag}' has no instance of the database")
     return not_leaving(_as_member(topology, tag), tag)
 
 
-def _as_member(topology: Mapping[str, Any], tag: str) -> Topology:
-    changed = _without(topology, tag)
-    changed["Members"] = ordered([*topology["Members"], tag], topology["PriorityOrder"])
-    return changed
+def _as_member(topology: Topology, tag: str) -> Topology:
+    return with_members(_without(topology, tag), ordered([*topology.members, tag], topology.priority_order))
 
 
-def demote(topology: Mapping[str, Any], tag: str, reason: str) -> Topology:
+def demote(topology: Topology, tag: str, reason: str) -> Topology:
     """Make a Member a Rehab; never the last one."""
-    if tag not in topology["Members"]:
+    if tag not in topology.members:
         raise InvalidArgument(f"node '{tag}' is not a member of the database")
-    if len(topology["Members"]) == 1:
+    if len(topology.members) == 1:
         raise InvalidArgument(f"node '{tag}' is the last member of the database")
     changed = _without(not_leaving(topology, tag), tag)
-    changed["Rehabs"] = [*topology["Rehabs"], tag]
-    changed["DemotionReasons"] = {**changed["DemotionReasons"], tag: reason}
-    return changed
+    return _with(changed, Rehabs=[*topology.rehabs, tag], DemotionReasons={**changed.reasons, tag: reason})
 
 
-def retire(topology: Mapping[str, Any], tag: str) -> Topology:
+def retire(topology: Topology, tag: str) -> Topology:
     """A Member that is one too many: clients and siblings leave it, while it hands over what it has."""
-    if is_retired(topology, tag):
-        return dict(topology)
-    changed = not_leaving(topology, tag) if tag in topology["Rehabs"] else demote(topology, tag, "")
+    if topology.is_retired(tag):
+        return topology
+    changed = not_leaving(topology, tag) if tag in topology.rehabs else demote(topology, tag, "")
     return set_status(changed, tag, RETIRED, "there are enough members; it is removed once it has sent everything")
 
 
-def recall(topology: Mapping[str, Any], tag: str) -> Topology:
+def recall(topology: Topology, tag: str) -> Topology:
     """A retired instance is needed again: it is fed as any Rehab."""
     return set_status(topology, tag, WAITING, "it is needed again")
 
 
-def reorder(topology: Mapping[str, Any], order: Sequence[str], is_fixed: bool = False) -> Topology:
+def reorder(topology: Topology, order: Sequence[str], is_fixed: bool = False) -> Topology:
     """The Members in another order, which is kept over failures when it is fixed."""
-    if sorted(order) != sorted(topology["Members"]):
-        members = ", ".join(topology["Members"])
+    if sorted(order) != sorted(topology.members):
+        members = ", ".join(topology.members)
         raise InvalidArgument(f"The reordered list doesn't correspond to the existing members: {members}")
-    return {**topology, "Members": list(order), "PriorityOrder": list(order) if is_fixed else []}
+    return _with(topology, Members=list(order), PriorityOrder=list(order) if is_fixed else [])
 
 
-def set_status(topology: Mapping[str, Any], tag: str, status: str, reason: str) -> Topology:
+def set_status(topology: Topology, tag: str, status: str, reason: str) -> Topology:
     """What a Promotable or Rehab still lacks, for those who look."""
-    return {
-        **topology,
-        "PromotablesStatus": {**topology["PromotablesStatus"], tag: status},
-        "DemotionReasons": {**topology["DemotionReasons"], tag: reason},
-    }
+    statuses = {**topology.statuses, tag: status}
+    reasons = {**topology.reasons, tag: reason}
+    return _with(topology, PromotablesStatus=statuses, DemotionReasons=reasons)
 
 
-def given(topology: Mapping[str, Any], asked: Mapping[str, Any], nodes: Iterable[str]) -> Topology:
+def given(topology: Topology, asked: Mapping[str, Any], nodes: Iterable[str]) -> Topology:
     """The topology with what a person has set by hand. Raises: InvalidArgument when it cannot stand."""
-    changed = dict(topology)
-    for field in (MEMBERS, PROMOTABLES, REHABS, "PriorityOrder"):
-        if asked.get(field) is not None:
-            changed[field] = _tags(asked, field)
-    for field in ("PredefinedMentors", "DemotionReasons", "PromotablesStatus"):
-        if isinstance(asked.get(field), dict):
-            changed[field] = {str(tag): text for tag, text in asked[field].items()}
-    tags = instances(changed)
+    lists = {field: _tags(asked, field) for field in LISTS_OF_NODES if asked.get(field) is not None}
+    changed = _with(topology, **lists)
+    tags = changed.instances
     if len(set(tags)) != len(tags):
         raise InvalidArgument(f"each node must be named once, got {', '.join(tags)}")
     unknown = [tag for tag in tags if tag not in set(nodes)]
     if unknown:
         raise InvalidArgument(f"node '{unknown[0]}' is not in the cluster, so it cannot hold the database")
-    if not changed["Members"]:
+    if not changed.members:
         raise InvalidArgument("a database must have at least one member")
-    for field in ("PredefinedMentors", "DemotionReasons", "PromotablesStatus"):
-        changed[field] = {tag: text for tag, text in changed[field].items() if tag in tags}
-    changed["DynamicNodesDistribution"] = bool(
-        asked.get("DynamicNodesDistribution", topology["DynamicNodesDistribution"])
-    )
-    factor = asked.get("ReplicationFactor")
-    changed["ReplicationFactor"] = max(len(tags), factor if isinstance(factor, int) else 0)
-    return changed
+    for field in _NOTES_BY_NODE:
+        notes = asked[field] if isinstance(asked.get(field), dict) else as_object(topology.stored.get(field))
+        changed = _with(changed, **{field: {tag: note for tag, note in notes.items() if tag in tags}})
+    changed = with_dynamic(changed, bool(asked.get("DynamicNodesDistribution", topology.is_dynamic)))
+    return with_factor(changed, max(len(tags), as_integer(asked.get("ReplicationFactor"))))
 
 
 def _tags(asked: Mapping[str, Any], field: str) -> list[str]:
@@ -321,24 +431,20 @@ def _tags(asked: Mapping[str, Any], field: str) -> list[str]:
     return list(tags)
 
 
-def _without(topology: Mapping[str, Any], tag: str) -> Topology:
-    changed = dict(topology)
-    for field in ROLES:
-        changed[field] = [each for each in topology[field] if each != tag]
-    for field in ("PredefinedMentors", "DemotionReasons", "PromotablesStatus"):
-        changed[field] = {each: value for each, value in topology[field].items() if each != tag}
-    return changed
+def _without(topology: Topology, tag: str) -> Topology:
+    return _with(
+        topology,
+        Members=[other for other in topology.members if other != tag],
+        Promotables=[other for other in topology.promotables if other != tag],
+        Rehabs=[other for other in topology.rehabs if other != tag],
+        PredefinedMentors=_without_key(topology.asked_mentors, tag),
+        DemotionReasons=_without_key(topology.reasons, tag),
+        PromotablesStatus=_without_key(topology.statuses, tag),
+    )
 
 
-def status_for_clients(status: str) -> str:
-    """Return the status of an instance under a name that RavenDB's clients know."""
-    return _CLIENT_STATUSES.get(status, status)
-
-
-def for_clients(topology: Mapping[str, Any]) -> Topology:
-    """Return a topology as responses have it. `DemotionReasons` tells more than its statuses."""
-    statuses = {tag: status_for_clients(status) for tag, status in topology["PromotablesStatus"].items()}
-    return {**topology, "PromotablesStatus": statuses}
+def _without_key(by_tag: Mapping[str, object], tag: str) -> dict[str, object]:
+    return {other: value for other, value in by_tag.items() if other != tag}
 
 
 def ordered(members: list[str], order: Sequence[str]) -> list[str]:
@@ -349,23 +455,29 @@ def ordered(members: list[str], order: Sequence[str]) -> list[str]:
 # ---------------------------------------------------------------- where a new instance goes
 
 
-def named_members(asked: Mapping[str, Any]) -> list[str]:
+def named_members(asked: Topology) -> list[str]:
     """The nodes that a client names for a new group. Raises: InvalidArgument."""
-    named = asked.get("Members") or []
+    named = asked.stored.get("Members") or []
     if not isinstance(named, list) or not all(isinstance(tag, str) for tag in named):
         raise InvalidArgument("'Members' of 'Topology' must be a list of node tags")
     return named
 
 
-def check_stays(topology: Mapping[str, Any]) -> None:
+def check_shard_factor(asked: Topology) -> None:
+    """Raise InvalidArgument unless the replication factor that a client gives for a shard is an integer or empty."""
+    if type(asked.stored.get("ReplicationFactor") or 0) is not int:
+        raise InvalidArgument("'ReplicationFactor' of a shard must be an integer")
+
+
+def check_stays(topology: Topology) -> None:
     """For an encrypted database, whose key goes only where an operator sends it. Raises: InvalidArgument."""
-    if topology.get("DynamicNodesDistribution"):
+    if topology.is_dynamic:
         raise InvalidArgument("an encrypted database cannot have 'DynamicNodesDistribution': other nodes lack its key")
 
 
 def place(
     factor: int, named: Sequence[str], candidates: Sequence[str], away: Collection[str],
-    others: Iterable[Mapping[str, Any]],
+    others: Iterable[Topology],
 ) -> list[str]:  # fmt: skip
     """The nodes of a new group, the preferred one first.
 
@@ -389,9 +501,9 @@ def place(
     load = dict.fromkeys(candidates, 0)
     firsts = dict.fromkeys(candidates, 0)
     for topology in others:
-        for tag in instances(topology):
+        for tag in topology.instances:
             load[tag] = load.get(tag, 0) + 1
-        for tag in topology["Members"][:1]:
+        for tag in topology.members[:1]:
             firsts[tag] = firsts.get(tag, 0) + 1
     free = [tag for tag in candidates if tag not in named]
     free.sort(key=lambda tag: (tag in away, load[tag]))

@@ -13,12 +13,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any
 
 import msgspec
 
 from pynori.cluster.model import change_vectors
 from pynori.cluster.model import database_topology as groups
+from pynori.cluster.model.database_topology import Topology
 from pynori.errors import OperationFailed, PynoriError
 from pynori.runtime.sharding.shard_names import describe_group
 
@@ -78,7 +78,7 @@ class Survey:
     """A database's group at one moment."""
 
     name: str
-    topology: Mapping[str, Any]
+    topology: Topology
     is_disabled: bool
     reports: Mapping[str, CopyReport]  # of the nodes that respond, by tag
 
@@ -94,7 +94,7 @@ class Survey:
 
     def is_current(self, tag: str) -> bool:
         """Return whether the node reported while it knew this very topology."""
-        return tag in self.reports and self.reports[tag].stamp == self.topology["Stamp"]["Index"]
+        return tag in self.reports and self.reports[tag].stamp == self.topology.stamp
 
     def is_sound(self, tag: str) -> bool:
         """Return whether another instance may rely on this one."""
@@ -110,7 +110,7 @@ class Survey:
 
     def standstill(self, tag: str, receivers: list[str]) -> str:
         """Return why an instance can send nothing to any of the receivers, or "" if it can."""
-        paused = set(groups.paused(self.topology))
+        paused = set(self.topology.paused)
         if self.is_disabled:
             return "the database is disabled"
         if paused & {groups.ALL_NODES, tag} or (receivers and paused.issuperset(receivers)):
@@ -137,10 +137,10 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
         return Wait(f"the instance of {survey.title} on node {tag} is being opened. Try again.")
     if own is None or own.vector is None:
         return _without_hand_over(survey, tag, terms)
-    keepers = [other for other in _staying(topology["Members"], tag, terms) if survey.is_sound(other)]
+    keepers = [other for other in _staying(topology.members, tag, terms) if survey.is_sound(other)]
     if not keepers:
         return _without_keeper(survey, tag, terms)
-    is_retired = groups.is_retired(topology, tag)
+    is_retired = topology.is_retired(tag)
     needed = own.vector if is_retired or sampled is None else sampled
     covering = [keeper for keeper in keepers if survey.has_all(keeper, needed)]
     standstill = "" if covering else survey.standstill(tag, keepers)
@@ -154,7 +154,7 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
     unsent = f"node {tag} has writes to {survey.title} that no other member has"
     if standstill:
         raise OperationFailed(f"{unsent}, and {standstill}. To give them up, add --force.")
-    sends = tag in topology["Members"] or groups.is_drained(topology, tag)
+    sends = tag in topology.members or topology.is_drained(tag)
     if not is_retired and (covering or terms.force or not sends):
         return Retire()
     return Wait(f"{unsent}. Check its replication links. To give them up, add --force.")
@@ -178,11 +178,11 @@ def _beside_old_copies(survey: Survey, tag: str, keepers: list[str], standstill:
 def _without_keeper(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
     """The instance can be read, and no member that stays can."""
     topology = survey.topology
-    members = _staying(topology["Members"], tag, terms)
-    if members and tag in topology["Promotables"] and (terms.force or not survey.vector(tag)):
+    members = _staying(topology.members, tag, terms)
+    if members and tag in topology.promotables and (terms.force or not survey.vector(tag)):
         return _without_hand_over(survey, tag, terms)
-    others = _staying(groups.instances(topology), tag, terms)
-    coming = [other for other in others if other in survey.reports and not groups.is_retired(topology, other)]
+    others = _staying(topology.instances, tag, terms)
+    coming = [other for other in others if other in survey.reports and not topology.is_retired(other)]
     is_opening = any(survey.reports[other].is_opening for other in coming)
     is_fed = not survey.is_disabled and any(map(survey.is_sound, coming)) and not survey.standstill(tag, coming)
     refusal = _last_copy(survey, tag, terms)
@@ -194,11 +194,11 @@ def _without_keeper(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
 def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
     """Nobody can tell what the instance has."""
     name, topology = survey.title, survey.topology
-    holders = _staying(groups.complete_copies(topology), tag, terms)
+    holders = _staying(topology.complete_copies, tag, terms)
     sound = [holder for holder in holders if survey.is_sound(holder)]
     deletes_blindly = terms.force and not terms.keeps_files
     complete = [holder for holder in holders if survey.is_complete(holder)]
-    if not holders or (deletes_blindly and not complete and tag not in topology["Promotables"]):
+    if not holders or (deletes_blindly and not complete and tag not in topology.promotables):
         raise _last_copy(survey, tag, terms)
     keeper = (complete or sound or holders)[0]
     loss = f"any writes to {name} that node {tag} has not sent"
@@ -218,12 +218,12 @@ def _has_unsent_writes(survey: Survey, tag: str, holders: list[str]) -> bool:
     reported = [report.last_vectors[tag] for report in survey.reports.values() if report.last_vectors.get(tag)]
     if reported:
         return not any(survey.has_all(holder, reported[0]) for holder in holders)
-    is_paused = bool({groups.ALL_NODES, tag} & set(groups.paused(survey.topology)))
-    return is_paused or survey.topology["Members"] == [tag]
+    is_paused = bool({groups.ALL_NODES, tag} & set(survey.topology.paused))
+    return is_paused or survey.topology.members == [tag]
 
 
 def _last_copy(survey: Survey, tag: str, terms: Terms) -> OperationFailed:
-    holders = _staying(groups.complete_copies(survey.topology), tag, terms)
+    holders = _staying(survey.topology.complete_copies, tag, terms)
     if not holders:
         return LastCopy(
             f"node {tag} has the only complete copy of {survey.title}. Wait until another node is a member."

@@ -12,6 +12,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model.database_topology import Topology
 from pynori.errors import InvalidArgument, InvalidName
 
 Record = dict[str, Any]
@@ -134,9 +135,7 @@ def new_record(given: Mapping[str, Any], named: list[str], ids: tuple[str, str])
     checked_lock_mode(given.get("LockMode") or "Unlock")
     given = sharding.without_sharding(given)
     record = complete({**given, ENCRYPTED_FILES: True} if given.get("Encrypted") else given)
-    asked = given.get("Topology") or {}
-    record["Topology"] = database_topology.new(named, ids, bool(asked.get("DynamicNodesDistribution")))
-    return record
+    return database_topology.in_record(record, database_topology.new(named, ids, Topology.of_record(given).is_dynamic))
 
 
 def is_encrypted(record: Mapping[str, Any]) -> bool:
@@ -145,12 +144,12 @@ def is_encrypted(record: Mapping[str, Any]) -> bool:
 
 def instances(record: Mapping[str, Any]) -> list[str]:
     """Tags of the nodes that have an instance of the database, or are to have one."""
-    return database_topology.instances(record["Topology"])
+    return Topology.of_record(record).instances
 
 
 def group_id(record: Mapping[str, Any]) -> str:
     """What tells a database from another one that has or had its name."""
-    return str(record["Topology"]["DatabaseTopologyIdBase64"])
+    return database_topology.group_id(record)
 
 
 def values_id(record: Mapping[str, Any]) -> str:
@@ -192,18 +191,15 @@ def complete(record: Mapping[str, Any]) -> Record:
     return completed
 
 
-def topology_nodes(record: Record, urls: Mapping[str, str]) -> dict[str, Any]:
+def topology_nodes(name: str, topology: Topology, urls: Mapping[str, str]) -> dict[str, Any]:
     """What `/topology` answers, but for its etag: the nodes of the database with their roles; urls: by node tag."""
-    topology = record["Topology"]
 
     def nodes(tags: list[str], role: str) -> list[dict[str, Any]]:
         return [
-            {"Url": urls[tag], "ClusterTag": tag, "Database": record["DatabaseName"], "ServerRole": role}
-            for tag in tags
-            if tag in urls
+            {"Url": urls[tag], "ClusterTag": tag, "Database": name, "ServerRole": role} for tag in tags if tag in urls
         ]
 
     return {
-        "Nodes": nodes(topology["Members"], "Member") + nodes(topology["Rehabs"], "Rehab"),
-        "Promotables": nodes(topology["Promotables"], "Promotable"),
+        "Nodes": nodes(topology.members, "Member") + nodes(topology.rehabs, "Rehab"),
+        "Promotables": nodes(topology.promotables, "Promotable"),
     }

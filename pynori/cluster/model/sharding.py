@@ -17,6 +17,8 @@ from typing import Any, Final
 
 from pynori_core.documents import id_bucket
 
+from pynori.cluster.model import database_topology
+from pynori.cluster.model.database_topology import Topology
 from pynori.errors import InvalidArgument, ShardUnavailable
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.sharding.buckets import BUCKET_COUNT as BUCKET_COUNT
@@ -54,28 +56,27 @@ class Shard:
     group_id: str
     buckets: Buckets
     state: State
-    topology: Mapping[str, Any]
+    topology: Topology
     lineage: tuple[str, ...] = ()  # see `lineage.py`
 
     @classmethod
     def of(cls, record: Mapping[str, Any]) -> Shard:
         own = record[SHARD]
-        topology = record["Topology"]
+        topology = Topology.of_record(record)
         buckets = tuple((start, end) for start, end in own["Buckets"])
-        group_id = topology["DatabaseTopologyIdBase64"]
         lineage = tuple(own.get("Lineage", ()))
-        return cls(record["DatabaseName"], own["Number"], group_id, buckets, State(own["State"]), topology, lineage)
+        state = State(own["State"])
+        return cls(record["DatabaseName"], own["Number"], topology.group_id, buckets, state, topology, lineage)
 
     @property
     def members(self) -> Sequence[str]:
         """The nodes that serve it, the preferred one first."""
-        members: Sequence[str] = self.topology["Members"]
-        return members
+        return self.topology.members
 
     @property
     def stamp(self) -> int:
         """The raft index of the last change of its topology."""
-        return int(self.topology["Stamp"]["Index"])
+        return self.topology.stamp
 
     @property
     def is_current(self) -> bool:
@@ -85,7 +86,7 @@ class Shard:
     @property
     def has_one_copy(self) -> bool:
         """Whether its replication factor is 1. It then has no conflicts: it waits where others fail over."""
-        return bool(self.topology["ReplicationFactor"] == 1)
+        return self.topology.replication_factor == 1
 
     @property
     def is_first(self) -> bool:
@@ -217,7 +218,14 @@ class ShardMap:
     @property
     def replication_factor(self) -> int:
         """The lowest of its shards' replication factors."""
-        return min((int(shard.topology["ReplicationFactor"]) for shard in self.shards), default=0)
+        return min((shard.topology.replication_factor for shard in self.shards), default=0)
+
+    @property
+    def shown_topology(self) -> Topology:
+        """The topology that clients see: the nodes that orchestrate the database's requests."""
+        like = (self.shards or self.groups)[0].topology
+        factor = self.replication_factor
+        return database_topology.of_orchestrators(like, self.nodes(), self.id, factor, self.topology_index)
 
     @property
     def retired(self) -> list[Shard]:

@@ -19,7 +19,7 @@ from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
 from pynori.cluster.membership.gossip import Gossip
-from pynori.cluster.model import database_topology, keyvalue, topology
+from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.raft.types import Membership
 from pynori.cluster.recovery.state_recovery import StateRecovery
 from pynori.cluster.state.certificates import Certificates
@@ -108,7 +108,7 @@ class ClusterState(Replica):
         self.compare_exchange = CompareExchange(self, clock)
         self.transactions = ClusterWideTransactions(self, clock)
         self.decisions = Decisions(self)
-        self.shapes = Shapes(self, self.gossip, clock)
+        self.shapes = Shapes(self, self.records, self.gossip, clock)
         self.naming = Naming(self.tables["cluster"])
 
         self._change_listeners: Listeners[[Changed]] = Listeners()
@@ -423,9 +423,9 @@ class ClusterState(Replica):
 
     def _shares(self, name: str) -> bool:
         """Return whether this node takes writes to a database that other nodes have too."""
-        instances, group = self.records.instances(name), self.records.shared(name)["Topology"]
-        is_here = self.node_tag in instances and not database_topology.is_retired(group, self.node_tag)
-        return is_here and len(instances) > 1
+        group = self.records.topology(name)
+        is_here = self.node_tag in group.instances and not group.is_retired(self.node_tag)
+        return is_here and len(group.instances) > 1
 
     async def _become(self, node: dict[str, Any], membership: Membership, index: int, keeps_copy: bool = False) -> None:
         """Discard the cluster's state, and start again with a new node identity and membership."""

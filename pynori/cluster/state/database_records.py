@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from typing import Any
 from weakref import WeakValueDictionary
 
@@ -34,6 +34,7 @@ class DatabaseRecords:
         self._rand = rand
         # Changes of one record take turns here, so that they do not have to be repeated; gone when nobody holds one.
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._topologies: dict[str, Topology] = {}  # as last read, by lower-case name
 
     # ------------------------------------------------------------ reading
 
@@ -64,9 +65,24 @@ class DatabaseRecords:
         """The node that is restoring a database; None also when there is no such database."""
         return self._replica.record(name).get(records.RESTORING_ON) if self.has(name) else None
 
+    def topology(self, name: str) -> Topology:
+        """Return the topology of a database. It is read once for each change, so requests may ask for it."""
+        record = self._replica.record(name)
+        known = self._topologies.get(name.lower())
+        if known is None or not known.is_read_from(record):
+            known = self._topologies[name.lower()] = Topology.of_record(record)
+            self._forget_deleted()
+        return known
+
+    def _forget_deleted(self) -> None:
+        """Keep no more topologies than there are databases."""
+        stored = self._replica.tables["records"]
+        if len(self._topologies) > len(stored):
+            self._topologies = {key: known for key, known in self._topologies.copy().items() if key in stored}
+
     def instances(self, name: str) -> list[str]:
         """The nodes that have an instance of the database."""
-        return records.instances(self._replica.record(name))
+        return self.topology(name).instances
 
     def is_here(self, name: str) -> bool:
         """Whether this node has an instance of the database."""
@@ -79,7 +95,7 @@ class DatabaseRecords:
     def topologies(self) -> dict[str, Topology]:
         """The topologies of all groups that are neither disabled nor retired, by lower-case name; not to be changed."""
         return {
-            key: record["Topology"]
+            key: self.topology(key)
             for key, record in self._replica.tables["records"].items()
             if not record["Disabled"] and sharding.state_of(record) is not sharding.State.RETIRED
         }
@@ -96,7 +112,7 @@ class DatabaseRecords:
         replica = self._replica
         await replica.found()
         ids = (base64_id(self._rand), base64_id(self._rand))
-        named = database_topology.named_members(given.get("Topology") or {})
+        named = database_topology.named_members(Topology.of_record(given))
         nodes, mine = topology.nodes(replica.topology), replica.node_tag
         # A node that is about to vote has enough to do; of equals this one comes first, whom the client knows.
         candidates = sorted(nodes, key=lambda tag: (nodes[tag]["role"] == topology.PROMOTABLE, tag != mine))
@@ -132,9 +148,9 @@ class DatabaseRecords:
         drop an instance: that takes a hand-over, and `remove_instance`.
         """
         for tries_left in reversed(range(limits.RECORD_UPDATE_TRIES_MAX)):
-            before = self._replica.record(name)["Topology"]
+            before = self.topology(name)
             changed = change(before)
-            if dropped := set(database_topology.instances(before)) - set(database_topology.instances(changed)):
+            if dropped := set(before.instances) - set(changed.instances):
                 raise OperationFailed(f"node {', '.join(sorted(dropped))} has not handed over its instance of {name}")
             try:
                 return await self.replace_topology(name, before, changed)
@@ -143,21 +159,21 @@ class DatabaseRecords:
                     raise
         raise AssertionError("RECORD_UPDATE_TRIES_MAX is at least 1")
 
-    async def replace_topology(self, name: str, before: Mapping[str, Any], changed: Topology) -> int:
+    async def replace_topology(self, name: str, before: Topology, changed: Topology) -> int:
         """Store a topology, and return the raft index. Raises RaftConcurrency if `before` is not the current one."""
         if self.is_encrypted(name):
             database_topology.check_stays(changed)
-        fields = {"name": name, "topology": changed, "expected_index": before["Stamp"]["Index"]}
+        fields = {"name": name, "topology": changed.stored, "expected_index": before.stamp}
         index, _ = await self._replica.driver.propose("database.topology", fields)
         return index
 
     async def remove_instance(
-        self, name: str, before: Mapping[str, Any], tag: str, terms: Terms, step: Delete, reason: str, at: str
+        self, name: str, before: Topology, tag: str, terms: Terms, step: Delete, reason: str, at: str
     ) -> None:
         """Take the last step of a hand-over. Raises RaftConcurrency if `before` is not the current topology."""
         shrinks, hard = not terms.keeps_factor, not terms.keeps_files
         if await self._supports(Feature.GUARDED_REMOVALS):
-            fields = {"name": name, "node": tag, "keeper": step.keeper, "expected_index": before["Stamp"]["Index"]}
+            fields = {"name": name, "node": tag, "keeper": step.keeper, "expected_index": before.stamp}
             fields |= {"hard": hard, "covered": step.covered, "shrinks": shrinks, "reason": reason, "at": at}
             await self._replica.driver.propose("database.remove_instance", fields)
             return
@@ -165,7 +181,7 @@ class DatabaseRecords:
         changed = database_topology.hand_over(before, tag, step.keeper, shrinks)
         is_suspended = (self._replica.tables["cluster"].get(supervisor.SETTINGS) or {}).get("suspended")
         if hard and step.covered is not None and not is_suspended:
-            fields = {"name": name, "topology": changed, "expected_index": before["Stamp"]["Index"], "at": at}
+            fields = {"name": name, "topology": changed.stored, "expected_index": before.stamp, "at": at}
             fields |= {"term": self._replica.driver.term, "deleted": {tag: step.covered}}
             fields["decisions"] = [{"kind": "Remove", "tag": tag, "reason": reason}]
             await self._replica.driver.propose("supervisor.change", fields)
@@ -176,8 +192,11 @@ class DatabaseRecords:
         promoted = database_topology.promote(before, step.keeper)
         await self.replace_topology(name, before, database_topology.leave(promoted, tag, False, shrinks))
         await self.delete(name, True, [tag])
-        factor = {"ReplicationFactor": changed["ReplicationFactor"]}
-        await self.change_topology(name, lambda known: database_topology.not_leaving(known, tag) | factor)
+
+        def finish(known: Topology) -> Topology:
+            return database_topology.with_factor(database_topology.not_leaving(known, tag), changed.replication_factor)
+
+        await self.change_topology(name, finish)
 
     async def delete(
         self, name: str, hard: bool, nodes: list[str] | None = None, spared: list[str] | None = None,

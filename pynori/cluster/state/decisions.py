@@ -22,7 +22,7 @@ class Decisions:
         supervisor is suspended.
         """
         fields = {
-            "name": change.name, "expected_index": change.expected_index, "topology": change.topology,
+            "name": change.name, "expected_index": change.expected_index, "topology": change.topology.stored,
             "deleted": change.deleted, "at": at, "term": term,
             "decisions": [
                 {"kind": each.kind, "tag": each.tag, "reason": each.reason}

@@ -18,8 +18,9 @@ from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.state_machine import StateMachine
 from pynori.cluster.consensus.store import SMALL_TABLES, Round, Store
 from pynori.cluster.model import database_topology, keyvalue, topology
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.keyvalue_terms import term_after
-from pynori.cluster.model.records import group_id, instances
+from pynori.cluster.model.records import group_id
 from pynori.cluster.raft.types import HardState, Membership
 from pynori.errors import OperationFailed
 
@@ -61,7 +62,7 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
     by_role: dict[str | None, list[str]] = {"Member": [], "Rehab": [], "Promotable": [], None: []}
     for key in sorted(view.keys("records")):
         record = view.record(key)
-        by_role[database_topology.role(record["Topology"], tag)].append(record["DatabaseName"])
+        by_role[Topology.of_record(record).role(tag)].append(record["DatabaseName"])
         _keep_database(view, key, tag, index)
     for key in view.keys("identities"):
         view.put("identities", key, view.get("identities", key) + limits.REFORM_IDENTITY_GAP)
@@ -96,12 +97,10 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
 def _keep_database(view: View, key: str, tag: str, index: int) -> None:
     """The replication factor stays, so that new nodes can be given the missing copies."""
     record = view.record(key)
-    alone = {**record["Topology"], "Members": [tag], "Promotables": [], "Rehabs": [], "PriorityOrder": []}
-    alone |= {"PredefinedMentors": {}, "DemotionReasons": {}, "PromotablesStatus": {}}
-    alone = database_topology.with_field(database_topology.with_field(alone, "Moves", {}), "PausedReplication", [])
-    if tag not in instances(record):  # so that it does not count as a new instance, which would be made empty
-        record = {**record, "Topology": database_topology.add(record["Topology"], tag)}
-    databases.put_topology(view, record, alone, index)
+    known = Topology.of_record(record)
+    if tag not in known.instances:  # so that it does not count as a new instance, which would be made empty
+        record = database_topology.in_record(record, database_topology.add(known, tag))
+    databases.put_topology(view, record, database_topology.only_on(known, tag), index)
     count = view.get("cluster_transactions", group_id(record)) or 0
     view.put("cluster_transactions", group_id(record), count + limits.REFORM_INDEX_GAP)
 

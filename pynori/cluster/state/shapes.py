@@ -10,6 +10,7 @@ from typing import Any
 from pynori.cluster.membership.gossip import Gossip
 from pynori.cluster.model import records, topology
 from pynori.cluster.model.sharding import ShardMap
+from pynori.cluster.state.database_records import DatabaseRecords
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.runtime.system.resources import processors
 from pynori.runtime.time.clock import Clock
@@ -18,8 +19,9 @@ from pynori.runtime.time.clock import Clock
 class Shapes:
     """Answers about the cluster as this node sees it."""
 
-    def __init__(self, replica: Replica, gossip: Gossip, clock: Clock) -> None:
+    def __init__(self, replica: Replica, database_records: DatabaseRecords, gossip: Gossip, clock: Clock) -> None:
         self._replica = replica
+        self._records = database_records
         self._gossip = gossip
         self._clock = clock
 
@@ -28,13 +30,13 @@ class Shapes:
 
         `url` is this node's address as the client knows it. `urls` replaces the addresses of all nodes, by tag.
         """
-        found = records.topology_nodes(self._replica.record(name), urls or self._replica.node_urls(url))
+        spelling = self._replica.record(name)["DatabaseName"]
+        found = records.topology_nodes(spelling, self._records.topology(name), urls or self._replica.node_urls(url))
         return {**found, "Etag": self.database_topology_etag(name)}
 
     def sharded_topology(self, shard_map: ShardMap, urls: Mapping[str, str], with_shards: bool) -> dict[str, Any]:
         """Return what `/topology` answers for a sharded database: the nodes that orchestrate its requests."""
-        members = {"Members": shard_map.nodes(), "Rehabs": [], "Promotables": []}
-        found = records.topology_nodes({"DatabaseName": shard_map.name, "Topology": members}, urls)
+        found = records.topology_nodes(shard_map.name, shard_map.shown_topology, urls)
         if with_shards:
             found["Shards"] = [
                 {
@@ -54,7 +56,7 @@ class Shapes:
 
     def database_topology_etag(self, name: str) -> int:
         """The number to compare with a request's Topology-Etag: it grows also when a node gets another address."""
-        return max(int(self._replica.record(name)["Topology"]["Stamp"]["Index"]), int(self._replica.topology["etag"]))
+        return max(self._records.topology(name).stamp, int(self._replica.topology["etag"]))
 
     def cluster_topology(self, url: str, urls: Mapping[str, str] | None = None) -> dict[str, Any]:
         """What `/cluster/topology` answers. The arguments are those of `database_topology`."""

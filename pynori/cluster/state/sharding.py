@@ -9,6 +9,7 @@ from typing import Any
 
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model import database_topology, sharding, topology
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import ShardMap
 from pynori.cluster.state.replica import Replica
@@ -92,11 +93,11 @@ class ShardedDatabases:
         replica = self._replica
         loads = {tag: 0 for tag in topology.nodes(replica.topology) if among is None or tag in among}
         for record in replica.tables["records"].values():
-            for tag in loads.keys() & database_topology.instances(record["Topology"]):
+            for tag in loads.keys() & Topology.of_record(record).instances:
                 loads[tag] += 1
         candidates = sorted(loads, key=lambda tag: (loads[tag], tag != replica.node_tag))
         away = {*replica.away(), *unfit}
-        topologies: list[Mapping[str, Any]] = [database_topology.new(nodes, ("", ""), False) for nodes in staying]
+        topologies = [database_topology.new(nodes, ("", ""), False) for nodes in staying]
         placed = []
         for named in named_nodes:
             members = database_topology.place(0 if named else factor, named, candidates, away, topologies)

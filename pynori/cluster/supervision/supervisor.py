@@ -164,7 +164,7 @@ class _Group:
         self.periods = periods
         self.topologies = topologies
         self.can_retire_promotables = can_retire_promotables
-        self.change = Change(name, topology["Stamp"]["Index"], topology)
+        self.change = Change(name, topology.stamp, topology)
 
     def run(self) -> None:
         if self.is_settled():
@@ -176,7 +176,7 @@ class _Group:
         self.promote_the_complete()
         self.restore_order()
         self.finish_moves()
-        if self.topology["DynamicNodesDistribution"] and not groups.moves(self.topology):
+        if self.topology.is_dynamic and not self.topology.moves:
             self.replace_the_lost()
             self.retire_a_surplus()
         else:
@@ -189,11 +189,11 @@ class _Group:
         """Return whether there is nothing to do. This quick test spares most groups the rules."""
         topology = self.topology
         return (
-            not topology["Promotables"] and not topology["Rehabs"] and not topology["PriorityOrder"]
-            and "Moves" not in topology and "Silent" not in topology
-            and len(topology["Members"]) <= topology["ReplicationFactor"]
-            and (not topology["DynamicNodesDistribution"] or len(topology["Members"]) == topology["ReplicationFactor"])
-            and all(self.is_fresh(tag) for tag in topology["Members"])
+            not topology.promotables and not topology.rehabs and not topology.priority_order
+            and not topology.moves and not topology.silent
+            and len(topology.members) <= topology.replication_factor
+            and (not topology.is_dynamic or len(topology.members) == topology.replication_factor)
+            and all(self.is_fresh(tag) for tag in topology.members)
         )  # fmt: skip
 
     def done(self, topology: Topology, kind: str, tag: str, reason: str) -> None:
@@ -205,7 +205,7 @@ class _Group:
 
     def instance(self, tag: str) -> Instance | None:
         node = self.nodes.get(tag)
-        return None if node is None else node.instance(self.name, str(self.topology["DatabaseTopologyIdBase64"]))
+        return None if node is None else node.instance(self.name, self.topology.group_id)
 
     def silent_ms(self, tag: str) -> float:
         """How long the node was not heard of; infinity when it is not in the cluster."""
@@ -253,7 +253,7 @@ class _Group:
         return "; ".join(filter(None, (silence, others_say(node))))
 
     def fresh_members(self) -> list[str]:
-        return [tag for tag in self.topology["Members"] if self.is_fresh(tag)]
+        return [tag for tag in self.topology.members if self.is_fresh(tag)]
 
     def lack(self, tag: str) -> str | None:
         """Return the status that says why a Promotable or Rehab cannot become a Member yet, or None if it can."""
@@ -262,7 +262,7 @@ class _Group:
         instance = self.instance(tag)
         if instance is None or instance.report.state != OPEN:
             return NOT_OPEN
-        mentor = groups.mentor(self.topology, tag)
+        mentor = self.topology.mentor(tag)
         mentor_instance = None if mentor is None or not self.can_send(mentor) else self.instance(mentor)
         if mentor is None or mentor_instance is None:
             return NO_MENTOR
@@ -270,15 +270,15 @@ class _Group:
         mine = _read(self.nodes[tag].earlier_vector(instance, 1))
         if wanted is None or mine is None or not change_vectors.covers(mine, wanted):
             return BEHIND
-        if tag in self.topology["Promotables"] and not all(self.has_had(mine, other) for other in self.fresh_members()):
+        if tag in self.topology.promotables and not all(self.has_had(mine, other) for other in self.fresh_members()):
             return BEHIND
         if instance.report.stale_indexes:
             return INDEXING
-        if tag in self.topology["Promotables"]:
+        if tag in self.topology.promotables:
             # After a repair, the earlier reports are those of the deleted instance.
             latest = self.current_counts(tag)
             if latest is None:
-                status = self.topology["PromotablesStatus"].get(tag)
+                status = self.topology.statuses.get(tag)
                 return status if status in _SENTENCES else BEHIND
             if not change_vectors.covers(latest, wanted):
                 return BEHIND
@@ -294,10 +294,10 @@ class _Group:
 
     def call_back_a_rehab(self) -> None:
         """Apply rule 1: promote a Rehab when all Members are lost."""
-        if any(self.loss(tag) is None for tag in self.topology["Members"]):
+        if any(self.loss(tag) is None for tag in self.topology.members):
             return
-        waiting = [tag for tag in self.topology["Rehabs"] if self.is_fresh(tag)]
-        if SEPARATOR in self.name and self.topology["ReplicationFactor"] == 1:
+        waiting = [tag for tag in self.topology.rehabs if self.is_fresh(tag)]
+        if SEPARATOR in self.name and self.topology.replication_factor == 1:
             # A shard with one copy has no conflicts, and the instance that it has moved from lacks its latest writes.
             waiting = [tag for tag in waiting if not self.is_retired(tag)]
         if not waiting:
@@ -310,59 +310,59 @@ class _Group:
         self.done(groups.promote(self.topology, best), "Promote", best, "all members are lost, and it responds")
 
     def demote_the_lost(self) -> None:
-        for tag in list(self.topology["Members"]):
+        for tag in list(self.topology.members):
             reason = self.loss(tag)
-            if reason is not None and any(self.is_fresh(other) for other in self.topology["Members"] if other != tag):
+            if reason is not None and any(self.is_fresh(other) for other in self.topology.members if other != tag):
                 self.done(groups.demote(self.topology, tag, reason), "Demote", tag, reason)
 
     def rotate(self) -> None:
-        members = self.topology["Members"]
+        members = self.topology.members
         if not members or self.silent_ms(members[0]) <= self.periods.rotate_ms or self.is_spared(members[0]):
             return
         fresh = self.fresh_members()
         if fresh:
             order = [*fresh, *(tag for tag in members if tag not in fresh)]
             reason = f"it is the preferred one, and {self.silence(members[0])}"
-            self.done({**self.topology, "Members": order}, "Rotate", members[0], reason)
+            self.done(groups.with_members(self.topology, order), "Rotate", members[0], reason)
 
     def take_over_tasks(self) -> None:
         """Apply rule 9: list the silent Members, and take those that have caught up off the list."""
-        listed, working = self.topology.get("Silent", []), self.fresh_members()
+        listed, working = self.topology.silent, self.fresh_members()
         for tag in listed:
             counts = self.counts(tag) if tag in working else None
             has_caught_up = counts is not None and all(self.has_had(counts, other) for other in working)
-            if has_caught_up or tag not in self.topology["Members"]:
-                left = [other for other in self.topology["Silent"] if other != tag]
+            if has_caught_up or tag not in self.topology.members:
+                left = [other for other in self.topology.silent if other != tag]
                 reason = "it runs its tasks again" if has_caught_up else "it is not a member, and has no tasks"
-                self.done(groups.with_field(self.topology, "Silent", left), "Status", tag, reason)
-        for tag in self.topology["Members"] if working else ():
+                self.done(groups.with_silent(self.topology, left), "Status", tag, reason)
+        for tag in self.topology.members if working else ():
             if tag not in listed and self.silent_ms(tag) > self.periods.takeover_ms and not self.is_spared(tag):
-                changed = {**self.topology, "Silent": [*self.topology.get("Silent", ()), tag]}
+                changed = groups.with_silent(self.topology, [*self.topology.silent, tag])
                 self.done(changed, "Status", tag, f"the other members run its tasks: {self.silence(tag)}")
 
     def promote_the_complete(self) -> None:
-        for tag in (*self.topology["Promotables"], *self.topology["Rehabs"]):
-            if self.is_retired(tag) or groups.is_drained(self.topology, tag):
+        for tag in (*self.topology.promotables, *self.topology.rehabs):
+            if self.is_retired(tag) or self.topology.is_drained(tag):
                 continue
             lack = self.lack(tag)
             if lack is None:
                 self.done(groups.promote(self.topology, tag), "Promote", tag, "it has everything that its mentor has")
-            elif self.topology["PromotablesStatus"].get(tag) != lack:
+            elif self.topology.statuses.get(tag) != lack:
                 shown = groups.set_status(self.topology, tag, lack, self.demotion(tag, lack))
                 self.done(shown, "Status", tag, _SENTENCES[lack])
 
     def demotion(self, tag: str, lack: str) -> str:
         """Return the reason to show for an instance that is not a Member. A Rehab keeps the reason of its demotion."""
-        known = self.topology["DemotionReasons"].get(tag)
-        return known if known and tag in self.topology["Rehabs"] else _SENTENCES[lack]
+        known = self.topology.reasons.get(tag)
+        return known if known and tag in self.topology.rehabs else _SENTENCES[lack]
 
     def restore_order(self) -> None:
         """Sort the Members into their fixed order, if there is one and all of them respond."""
-        members, order = self.topology["Members"], self.topology["PriorityOrder"]
+        members, order = self.topology.members, self.topology.priority_order
         wanted = groups.ordered(members, order)
         if order and wanted != members and all(self.is_fresh(tag) for tag in members):
             self.done(
-                {**self.topology, "Members": wanted},
+                groups.with_members(self.topology, wanted),
                 "Reorder",
                 wanted[0],
                 "the order is fixed, and all members respond",
@@ -371,23 +371,23 @@ class _Group:
     # ---- groups that may move
 
     def finish_moves(self) -> None:
-        for source, target in groups.moves(self.topology).items():
-            left, there = groups.moves(self.topology), groups.instances(self.topology)
+        for source, target in self.topology.moves.items():
+            left, there = dict(self.topology.moves), self.topology.instances
             del left[source]
-            ended = groups.with_field(self.topology, "Moves", left)
+            ended = groups.with_moves(self.topology, left)
             if source not in there or target not in there or self.is_gone(target):
                 self.done(ended, "Cancel", source, f"its move to node {target} cannot be finished")
-            elif target in self.topology["Members"] and source not in self.topology["Promotables"]:
+            elif target in self.topology.members and source not in self.topology.promotables:
                 self.done(groups.retire(ended, source), "Retire", source, f"it has moved to node {target}")
 
     def replace_the_lost(self) -> None:
         """Apply rule 5: if the group has too few instances, recall a retired one or add one on a free node."""
-        there = groups.instances(self.topology)
-        leaving = groups.leaving(self.topology)
+        there = self.topology.instances
+        leaving = self.topology.leaving
         # A removal that lowers the factor needs no replacement, even if the node has died.
-        awaited = [tag for tag, terms in leaving.items() if terms["Shrinks"] or not self.is_gone(tag)]
+        awaited = [tag for tag, terms in leaving.items() if terms.shrinks or not self.is_gone(tag)]
         present = [tag for tag in there if tag in awaited or not (self.is_gone(tag) or self.is_retired(tag))]
-        if len(present) >= self.topology["ReplicationFactor"] or not self.fresh_members():
+        if len(present) >= self.topology.replication_factor or not self.fresh_members():
             return
         retired = next(
             (tag for tag in there if tag not in (*present, *leaving) and self.is_retired(tag) and self.is_fresh(tag)),
@@ -416,12 +416,12 @@ class _Group:
         return self.now_ms - instance.since_ms > self.periods.replace_ms
 
     def retire_a_surplus(self) -> None:
-        factor = self.topology["ReplicationFactor"]
+        factor = self.topology.replication_factor
         fresh = self.fresh_members()
         if len(fresh) > factor:
             self.done(groups.retire(self.topology, fresh[-1]), "Retire", fresh[-1], "there are enough members")
-        elif len(fresh) == factor and self.topology["Promotables"] and not groups.leaving(self.topology):
-            self.retire_a_promotable(self.topology["Promotables"][-1])
+        elif len(fresh) == factor and self.topology.promotables and not self.topology.leaving:
+            self.retire_a_promotable(self.topology.promotables[-1])
 
     def retire_a_promotable(self, tag: str) -> None:
         """Have a Promotable that is no longer needed hand over what clients wrote to it."""
@@ -434,10 +434,10 @@ class _Group:
 
         Otherwise the source of a move would stay retired for good when another instance is removed before it has gone.
         """
-        there = groups.instances(self.topology)
-        retired = [tag for tag in there if self.is_retired(tag) and tag not in groups.leaving(self.topology)]
+        there = self.topology.instances
+        retired = [tag for tag in there if self.is_retired(tag) and tag not in self.topology.leaving]
         fresh = [tag for tag in retired if self.is_fresh(tag)]
-        if fresh and len(there) - len(retired) < self.topology["ReplicationFactor"]:
+        if fresh and len(there) - len(retired) < self.topology.replication_factor:
             self.done(groups.recall(self.topology, fresh[0]), "Recall", fresh[0], "it is needed again")
 
     def delete_the_retired(self) -> None:
@@ -447,11 +447,11 @@ class _Group:
         still write to it.
         """
         before = self.change.topology
-        for tag in [tag for tag in before["Rehabs"] if groups.is_retired(before, tag) and self.is_retired(tag)]:
-            members = self.topology["Members"]
-            if tag in groups.leaving(before):
+        for tag in [tag for tag in before.rehabs if before.is_retired(tag) and self.is_retired(tag)]:
+            members = self.topology.members
+            if tag in before.leaving:
                 continue
-            if len(self.fresh_members()) < self.topology["ReplicationFactor"] or not self.is_fresh(tag):
+            if len(self.fresh_members()) < self.topology.replication_factor or not self.is_fresh(tag):
                 continue
             reported = [self.instance(each) for each in (tag, *members)]
             if any(each is None or each.report.stamp < self.change.expected_index for each in reported):
@@ -467,16 +467,16 @@ class _Group:
 
         As in `delete_the_retired`, both reports must be newer than the retirement.
         """
-        for tag in groups.leaving(self.change.topology):
-            terms, mine = groups.leaving(self.topology).get(tag), self.current_counts(tag)
+        for tag in self.change.topology.leaving:
+            terms, mine = self.topology.leaving.get(tag), self.current_counts(tag)
             if terms is None or mine is None:
                 continue
-            for keeper in self.topology["Members"]:
+            for keeper in self.topology.members:
                 theirs = self.current_counts(keeper)
                 if theirs is not None and change_vectors.covers(theirs, mine):
-                    if not terms["KeepsFiles"]:
+                    if not terms.keeps_files:
                         self.change.deleted[tag] = change_vectors.write(theirs)
-                    changed = groups.hand_over(self.topology, tag, keeper, terms["Shrinks"])
+                    changed = groups.hand_over(self.topology, tag, keeper, terms.shrinks)
                     self.done(changed, "Delete", tag, f"node {keeper} has all that it had")
                     break
 
@@ -487,11 +487,11 @@ class _Group:
         return self.counts(tag) if is_current and self.is_fresh(tag) else None
 
     def is_retired(self, tag: str) -> bool:
-        return groups.is_retired(self.topology, tag)
+        return self.topology.is_retired(tag)
 
     def members_have(self) -> change_vectors.Counts | None:
         """What all Members have told that they have; None while one of them is silent."""
-        counts = [self.counts(tag) if self.is_fresh(tag) else None for tag in self.topology["Members"]]
+        counts = [self.counts(tag) if self.is_fresh(tag) else None for tag in self.topology.members]
         known = [each for each in counts if each is not None]
         return change_vectors.common(known) if len(known) == len(counts) else None
 

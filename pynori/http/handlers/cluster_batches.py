@@ -67,7 +67,7 @@ async def make_proposal(
 ) -> Proposal:
     """Number the identities of a batch, and collect its commands. `names` and `beside` are those of `survey`."""
     server, opened = request.server, request.open_database()
-    transactions_id = server.state.records.shared(opened.name)["Topology"]["ClusterTransactionIdBase64"]
+    transactions_id = server.state.records.topology(opened.name).transactions_id
     restored_guard = partial(server.state.compare_exchange.restored_guard, opened.name)
     separator = request.id_separator(opened.database)
     proposal = Proposal(opened.database, transactions_id, server.rand, restored_guard, separator)

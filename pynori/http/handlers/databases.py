@@ -9,7 +9,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.model import database_topology, topology
-from pynori.cluster.model.database_topology import ROLES, instances, mentor
+from pynori.cluster.model.database_topology import LISTS_OF_NODES, Topology
 from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.model.records import DEFAULTS, NULLABLE, Record
 from pynori.cluster.model.sharding import plain_name
@@ -38,7 +38,7 @@ from pynori.server.databases.record_checks import (
 from pynori.server.parts.tenants.settings import operators_settings, stated_limits, with_operators_settings_of
 from pynori.server.sample.shop import load_shop
 from pynori.server.sample.trading_house import fill_sample
-from pynori.server.sharding.changes import asks_for_shards, shown_topology, with_default_shards, with_shards
+from pynori.server.sharding.changes import asks_for_shards, with_default_shards, with_shards
 from pynori.server.sharding.kept_folders import kept_shards, refuse_unsharded_folder
 from pynori.server.sharding.status import shown_record, summary
 
@@ -115,7 +115,6 @@ def _folded(table: dict[str, Any]) -> dict[str, Any]:
     return {name.upper(): value for name, value in table.items()}
 
 
-_LISTS_OF_NODES = ("Members", "Promotables", "Rehabs", "PriorityOrder")  # in the topology of a database
 LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Parts of a record without secrets, in which users may give any name to a field or a collection.
 DEFINITIONS = (
@@ -144,7 +143,7 @@ async def create(request: Request) -> Response:
     record["DatabaseName"] = name = one_spelling(name)
     request.note(database=name)
     if isinstance(record.get("Topology"), dict):
-        record["Topology"] = request.with_tags(record["Topology"], *_LISTS_OF_NODES)
+        record["Topology"] = request.with_tags(record["Topology"], *LISTS_OF_NODES)
     records, etag = request.server.state.records, (request.etag(b"etag") or "")[:20]
     if etag.isdecimal() and int(etag) and (found := record_for_clients(request, name)):
         disabled = typed(record, Disabled=SWITCH).get("Disabled")
@@ -172,8 +171,8 @@ async def create(request: Request) -> Response:
         {
             "RaftCommandIndex": created.raft_index,
             "Name": created.name,
-            "Topology": database_topology.for_clients(created.topology),
-            "NodesAddedTo": addresses(request, instances(created.topology)),
+            "Topology": created.topology.for_clients(),
+            "NodesAddedTo": addresses(request, created.topology.instances),
         },
         status=201,
     )
@@ -253,7 +252,7 @@ def record_for_clients(request: Request, name: str) -> Record | None:
         return None
     if shard_map is not None:
         return shown_record(shard_map, found)
-    return {**found, "Topology": database_topology.for_clients(found["Topology"])}
+    return {**found, "Topology": Topology.of_record(found).for_clients()}
 
 
 def record_of_path(request: Request) -> Response:
@@ -330,7 +329,7 @@ async def _sharded_info(request: Request, name: str) -> dict[str, Any]:
         "IsHere": True,  # every node serves it
         "ShardCount": len(shard_map.shards),
         "ReplicationFactor": shard_map.replication_factor,
-        "NodesTopology": nodes_topology(request, shown_topology(shard_map)),
+        "NodesTopology": nodes_topology(request, shard_map.shown_topology),
         "BackupInfo": {"LastBackup": wire_time(last_backup)} if last_backup else None,
     }
     if shard_map.is_disabled:
@@ -349,7 +348,7 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
         "Disabled": bool(found["Disabled"]),
         "IsEncrypted": state.records.is_encrypted(name),
         "LockMode": found["LockMode"],
-        "NodesTopology": nodes_topology(request, found["Topology"]),
+        "NodesTopology": nodes_topology(request, Topology.of_record(found)),
         "DeletionInProgress": dict.fromkeys(state.files.deletions(name), "HardDelete"),
         "IsHere": state.records.is_here(name),
     }
@@ -375,29 +374,29 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
     return info
 
 
-def nodes_topology(request: Request, known: dict[str, Any]) -> dict[str, Any]:
+def nodes_topology(request: Request, known: Topology) -> dict[str, Any]:
     """The nodes of a database by their roles, in order, each with its address and who feeds it."""
     urls = request.node_urls()
     away = request.server.state.away()  # the last members stay members when they are lost
 
-    def nodes(field: str) -> list[dict[str, Any]]:
-        return [
-            {"NodeTag": tag, "NodeUrl": urls.get(tag), "ResponsibleNode": mentor(known, tag)} for tag in known[field]
-        ]
+    def nodes(tags: list[str]) -> list[dict[str, Any]]:
+        return [{"NodeTag": tag, "NodeUrl": urls.get(tag), "ResponsibleNode": known.mentor(tag)} for tag in tags]
 
     def status(tag: str) -> dict[str, Any]:
-        detail = known["PromotablesStatus"].get(tag, "NotResponding" if tag in away else "Ok")
+        detail = known.statuses.get(tag, "NotResponding" if tag in away else "Ok")
         # Only Pynori's command line asks for `shards`, and that of version 0.3.0 reads the detail in `LastStatus`.
         shown = detail if request.flag("shards") else database_topology.status_for_clients(detail)
         more = {} if shown == detail else {"Detail": detail}
-        return {"LastStatus": shown, "LastError": known["DemotionReasons"].get(tag), **more}
+        return {"LastStatus": shown, "LastError": known.reasons.get(tag), **more}
 
     return {
-        **{field: nodes(field) for field in ROLES},
-        "Status": {tag: status(tag) for tag in instances(known)},
-        "PriorityOrder": known["PriorityOrder"],
-        "PausedReplication": database_topology.paused(known),
-        "DynamicNodesDistribution": known["DynamicNodesDistribution"],
+        "Members": nodes(known.members),
+        "Promotables": nodes(known.promotables),
+        "Rehabs": nodes(known.rehabs),
+        "Status": {tag: status(tag) for tag in known.instances},
+        "PriorityOrder": known.priority_order,
+        "PausedReplication": known.paused,
+        "DynamicNodesDistribution": known.is_dynamic,
     }
 
 
@@ -490,10 +489,10 @@ async def reorder(request: Request) -> Response:
     is_fixed = bool(body.get("Fixed"))
     expected_order = request.with_tags(body, "Was").get("Was")
 
-    def change(known: dict[str, Any]) -> dict[str, Any]:
-        is_same_order = expected_order in (None, known["Members"])
-        if not is_same_order or body.get("WasFixed") not in (None, bool(known["PriorityOrder"])):
-            members = ", ".join(known["Members"])
+    def change(known: Topology) -> Topology:
+        is_same_order = expected_order in (None, known.members)
+        if not is_same_order or body.get("WasFixed") not in (None, bool(known.priority_order)):
+            members = ", ".join(known.members)
             raise Conflict(f"the order of the members was changed in the meantime, and is now {members}")
         return database_topology.reorder(known, order, is_fixed)
 
@@ -515,11 +514,11 @@ async def promote(request: Request) -> Response:
     """Make a node a member of a database's topology at once, even if it has not caught up."""
     name, node = request.named_database(), request.named_node("node")
     found = named_record(request, name)
-    if node not in instances(found["Topology"]):
+    if node not in Topology.of_record(found).instances:
         raise InvalidArgument(f"Database {found['DatabaseName']} doesn't have a node '{node}' to promote")
     state = request.server.state
     raft_index = state.raft_index
-    if node not in found["Topology"]["Members"]:
+    if node not in Topology.of_record(found).members:
         raft_index = await state.records.change_topology(name, lambda known: database_topology.promote(known, node))
     return changed_topology(request, name, raft_index, [])
 
@@ -527,12 +526,12 @@ async def promote(request: Request) -> Response:
 async def modify_topology(request: Request) -> Response:
     """Replace the members, promotables and rehabs of a database, and their order."""
     name = request.named_database()
-    asked = checked_topology(request.with_tags(request.json_object(), *_LISTS_OF_NODES))
-    before = named_record(request, name)["Topology"]
+    asked = checked_topology(request.with_tags(request.json_object(), *LISTS_OF_NODES))
+    before = Topology.of_record(named_record(request, name))
     state = request.server.state
     nodes = topology.nodes(state.topology)
-    wanted = instances(database_topology.given(before, asked, nodes))
-    if dropped := [tag for tag in instances(before) if tag not in wanted]:
+    wanted = database_topology.given(before, asked, nodes).instances
+    if dropped := [tag for tag in before.instances if tag not in wanted]:
         await request.server.databases.remove_instances(name, dropped, Terms(keeps_files=True))
     try:
         raft_index = await state.records.change_topology(
@@ -551,7 +550,7 @@ async def set_dynamic_distribution(request: Request) -> Response:
     enabled = request.flag("enable") or request.flag("enabled")  # the .NET client sends the first, Node the second
     named_record(request, name)
     raft_index = await request.server.state.records.change_topology(
-        name, lambda known: {**known, "DynamicNodesDistribution": enabled}
+        name, lambda known: database_topology.with_dynamic(known, enabled)
     )
     return changed_topology(request, name, raft_index, [])
 
@@ -564,7 +563,7 @@ def changed_topology(
         {
             "RaftCommandIndex": raft_index,
             "Name": found["DatabaseName"],
-            "Topology": database_topology.for_clients(found["Topology"]),
+            "Topology": Topology.of_record(found).for_clients(),
             "NodesAddedTo": addresses(request, added),
         },
         status=status,

@@ -53,7 +53,7 @@ async def preview_removal(request: Request) -> Response:
     server, name, tag = request.server, request.named_database(), request.named_node("node")
     await server.state.driver.read_barrier()
     record = named_record(request, name)
-    held, group = database_topology.instances(record["Topology"]), describe_group(record["DatabaseName"])
+    held, group = Topology.of_record(record).instances, describe_group(record["DatabaseName"])
     if tag not in held:
         raise InvalidArgument(f"node '{tag[:40]}' has no instance of {group}")
     if held == [tag]:
@@ -137,19 +137,17 @@ async def pause_replication(request: Request) -> Response:
     state.require_upgraded("pausing replication", Feature.MAINTENANCE)
 
     def change(known: Topology) -> Topology:
-        paused = set(database_topology.paused(known))
-        if node and node not in {*database_topology.instances(known), *paused} - {ALL_NODES}:
+        paused = set(known.paused)
+        if node and node not in {*known.instances, *paused} - {ALL_NODES}:
             raise InvalidArgument(f"node '{node[:40]}' has no instance of the database")
         if pauses:
             paused.add(node or ALL_NODES)
         else:
             paused = paused - {node} if node else set()
-        return database_topology.with_field(known, "PausedReplication", sorted(paused))
+        return database_topology.with_paused(known, sorted(paused))
 
     index = await state.records.change_topology(request.database_name, change)
-    return json_response(
-        {"RaftCommandIndex": index, "Paused": database_topology.paused(record_of(request)["Topology"])}
-    )
+    return json_response({"RaftCommandIndex": index, "Paused": Topology.of_record(record_of(request)).paused})
 
 
 async def move_task(request: Request) -> Response:

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any
 
 from pynori.cluster.commands.backups import ORIGIN
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.errors import InvalidArgument
 from pynori.http.authentication.backup_rights import admit_backup
@@ -145,7 +146,7 @@ async def define(
 def mentors_of(request: Request, record: Record) -> list[str]:
     """Return the nodes that can be the mentor of a task. In a sharded database, shards elsewhere ignore it."""
     shard_map = request.server.state.sharded.maps.get(record["DatabaseName"].lower())
-    return list(record["Topology"]["Members"]) if shard_map is None else shard_map.nodes()
+    return list(Topology.of_record(record).members) if shard_map is None else shard_map.nodes()
 
 
 def check_names(record: Record, kind: TaskType, task: dict[str, Any], mentors: list[str]) -> None:

@@ -50,12 +50,12 @@ async def add_shard(request: Request) -> Response:
         raise InvalidArgument(f"the numbers of shards are never used again, so the next one must be {next_number}")
     shard = await request.server.sharding.changes.add_shard(name, factor, nodes, request.flag("replacelost"))
     if request.flag("dynamicnodedistribution"):
-        await state.records.change_topology(shard.name, lambda known: {**known, "DynamicNodesDistribution": True})
+        await state.records.change_topology(shard.name, lambda known: database_topology.with_dynamic(known, True))
         shard = state.sharded.find(name).numbered(shard.number)
     added = {
         "DatabaseName": sharding.plain_name(shard.name),
         "ShardNumber": shard.number,
-        "ShardTopology": database_topology.for_clients(shard.topology),
+        "ShardTopology": shard.topology.for_clients(),
     }
     return json_response({**added, "RaftCommandIndex": request.server.state.raft_index}, status=201)
 

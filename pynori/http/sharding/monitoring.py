@@ -10,7 +10,6 @@ from typing import Any, Final
 import msgspec
 from pynori_core.documents import merge_vectors
 
-from pynori.cluster.model import database_topology
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers.instances import reports_of
@@ -64,9 +63,7 @@ async def instances(orchestrator: Orchestrator) -> Response:
     """List the instances of all shards, also of those that are down."""
     request = orchestrator.request
     tag = request.tag_of(request.text("node"))
-    shards = [
-        shard for shard in orchestrator.map.shards if not tag or tag in database_topology.instances(shard.topology)
-    ]
+    shards = [shard for shard in orchestrator.map.shards if not tag or tag in shard.topology.instances]
     reports = await together(reports_of(request, shard.name, shard.topology) for shard in shards)
     nodes = [{**node, "Shard": shard.number} for shard, own in zip(shards, reports, strict=True) for node in own]
     return json_response(shown_to(request, {"Nodes": nodes}))

@@ -154,7 +154,7 @@ class Orchestrator:
         node = self.request.tag_of(self.request.text("nodetag")).upper()
         if not node:
             return await settle(self.forward(shard))
-        if node not in (*shard.members, *shard.topology["Promotables"], *shard.topology["Rehabs"]):
+        if node not in shard.topology.instances:
             raise InvalidArgument(f"{shard.title} has no instance on node '{node[:20]}'")
         return await self._send_to(shard_request(self.request), Instance.of(shard, node))
 

@@ -8,7 +8,6 @@ from typing import Any, Final
 import msgspec
 
 from pynori import limits
-from pynori.cluster.model import database_topology
 from pynori.cluster.model.sharding import Shard
 from pynori.errors import InvalidArgument
 from pynori.http.core.response import Answer, Reply, Response, json_response, settle
@@ -95,12 +94,12 @@ async def _pause_replication(orchestrator: Orchestrator) -> Response:
     if not shards:
         raise InvalidArgument(f"node '{node[:40]}' has no instance of the database")
     bodies = [await _from_record(orchestrator, shard) for shard in shards]
-    paused = {tag for shard in orchestrator.shards.map.shards for tag in database_topology.paused(shard.topology)}
+    paused = {tag for shard in orchestrator.shards.map.shards for tag in shard.topology.paused}
     return json_response({"RaftCommandIndex": bodies[-1]["RaftCommandIndex"], "Paused": sorted(paused)})
 
 
 def _nodes_to_pause(shard: Shard) -> Sequence[str]:
-    return [*database_topology.instances(shard.topology), *database_topology.paused(shard.topology)]
+    return [*shard.topology.instances, *shard.topology.paused]
 
 
 async def _replication_links(orchestrator: Orchestrator) -> Response:

@@ -16,7 +16,6 @@ from typing import Any, Final
 import msgspec
 from pynori_core.documents import id_bucket
 
-from pynori.cluster.model import database_topology
 from pynori.cluster.model.sharding import Shard
 from pynori.documents.numbers import ID_PREFIX
 from pynori.documents.receipts import RequestId
@@ -169,7 +168,7 @@ async def operation(orchestrator: Orchestrator) -> Answer:
     instances = {
         node: Instance.of(group, node)
         for group in reversed(orchestrator.map.groups)
-        for node in database_topology.complete_copies(group.topology)
+        for node in group.topology.complete_copies
         if node != network.node_tag and network.is_reachable(node)
     }
     for instance in instances.values():

@@ -9,9 +9,8 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model import topology
 from pynori.cluster.model.hand_over import CopyReport, Survey
-from pynori.cluster.model.records import group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.questions import answer_with, ask_node, ask_while_connected, lacks_operation
 from pynori.errors import PynoriError
@@ -42,11 +41,12 @@ class CopyReports:
     async def survey(self, name: str, silent: frozenset[str] = frozenset()) -> Survey:
         """Ask the nodes of a database and the leader, except the `silent` ones. Raises: DatabaseDoesNotExist."""
         record = self._state.records.shared(name)
-        tags = sorted({*instances(record), self._state.leader_tag} - {""} - silent)
-        hello = {"database": name, "group": group_id(record), "index": record["Topology"]["Stamp"]["Index"]}
+        known = self._state.records.topology(name)
+        tags = sorted({*known.instances, self._state.leader_tag} - {""} - silent)
+        hello = {"database": name, "group": known.group_id, "index": known.stamp}
         responses = await asyncio.gather(*(self._ask(tag, hello) for tag in tags))
         reports = {tag: report for tag, report in zip(tags, responses, strict=True) if report is not None}
-        return Survey(record["DatabaseName"], record["Topology"], bool(record["Disabled"]), reports)
+        return Survey(record["DatabaseName"], known, bool(record["Disabled"]), reports)
 
     async def _ask(self, tag: str, question: dict[str, Any]) -> CopyReport | None:
         state = self._state
@@ -100,7 +100,8 @@ class CopyReports:
         if not records.has(key) or records.group_id(key) != group or not records.is_here(key):
             return CopyReport(is_opening=True, last_vectors=last_vectors)  # this node is behind the asker
         record = records.shared(key)
-        stamp = record["Topology"]["Stamp"]["Index"]
+        known = records.topology(key)
+        stamp = known.stamp
         opened, failure = databases.look_up(key)
         is_replaced = self._state.files.deleted_here(key) is not None  # the files are those of an earlier instance
         vector, is_sealed, is_opening, is_recovering = None, False, False, False
@@ -109,7 +110,7 @@ class CopyReports:
             is_recovering = lineage.is_recovering or lineage.is_set_back
             vector = None if opened.database.failure is not None else opened.database.change_vector
         elif record["Disabled"] and not databases.has_turn(key) and not databases.is_closing and not is_replaced:
-            is_sealed = database_topology.is_retired(record["Topology"], self._state.node_tag)
+            is_sealed = known.is_retired(self._state.node_tag)
             async with databases.turn(key):
                 vector, is_recovering = await databases.files.read_standing(record["DatabaseName"])
         else:

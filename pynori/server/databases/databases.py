@@ -66,7 +66,7 @@ class CreatedDatabase:
 
     raft_index: int
     name: str
-    topology: dict[str, Any]
+    topology: Topology
 
 
 class Databases(OpenDatabases):
@@ -159,7 +159,7 @@ class Databases(OpenDatabases):
             await self._create_here(complete)
         if not complete["Disabled"]:
             await self.made_elsewhere(name)
-        return CreatedDatabase(raft_index, complete["DatabaseName"], complete["Topology"])
+        return CreatedDatabase(raft_index, complete["DatabaseName"], Topology.of_record(complete))
 
     async def checked(self, given: dict[str, Any]) -> dict[str, Any]:
         """Return a client's record of a new database as it is to be stored. Raises why it cannot be created."""
@@ -300,7 +300,7 @@ class Databases(OpenDatabases):
                 holders = ", ".join(records.instances(name))
                 raise OperationFailed(f"node {holders} has the only copy of {describe_group(name)}")
             with contextlib.suppress(RaftConcurrency):
-                await self._delete(name, hard, records.shared(name)["Topology"]["Stamp"]["Index"])
+                await self._delete(name, hard, records.topology(name).stamp)
                 return True
         raise OperationFailed(f"the topology of {describe_group(name)} keeps changing. Try again.")
 
@@ -358,20 +358,20 @@ class Databases(OpenDatabases):
             raise InvalidArgument(f"node '{node}' is not in the cluster, so it cannot hold the database")
 
         def added(known: Topology) -> Topology:
-            there = database_topology.instances(known)
+            there = known.instances
             free = [tag for tag in nodes if tag not in there]
             if not free:
                 raise InvalidArgument(f"Database '{name}' already exists on all the nodes of the cluster")
-            loads = [each["Topology"] for each in map(state.records.get, state.records.names()) if each is not None]
+            loads = map(state.records.topology, state.records.names())
             chosen = node or database_topology.place(1, [], free, state.away(), loads)[0]
-            mentor = asked_mentor or next((tag for tag in mentors if tag in known["Members"]), None)
+            mentor = asked_mentor or next((tag for tag in mentors if tag in known.members), None)
             if source:
                 return database_topology.move(known, source, chosen, mentor)
             return database_topology.add(known, chosen, mentor)
 
         before = state.records.instances(name)
         if state.records.is_encrypted(name):
-            planned = database_topology.instances(added(state.records.shared(name)["Topology"]))
+            planned = added(state.records.topology(name)).instances
             node = next(tag for tag in planned if tag not in before)
             survey = await self.keys.survey(sharding.plain_name(name))
             await self.keys.supply(sharding.plain_name(name), [node, *(tag for tag in before if tag in survey)], survey)

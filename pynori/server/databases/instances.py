@@ -90,7 +90,8 @@ class Instances:
         if not self.is_wanted(name) or self._state.files.is_unmade(name):
             return True
         record = self._state.records.shared(name)
-        if len(self._state.records.instances(name)) > 1 or record["Topology"]["ReplicationFactor"] > 1:
+        group = self._state.records.topology(name)
+        if len(group.instances) > 1 or group.replication_factor > 1:
             return True
         if has_periodic_work(record) or is_shard(record):
             return True

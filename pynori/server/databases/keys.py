@@ -14,6 +14,7 @@ from typing import Any
 from pynori_core.storage import Env
 
 from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, check_name
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
@@ -124,7 +125,7 @@ class DatabaseKeys:
 
     async def placed(self, record: Record, replication_factor: int) -> Record:
         """The record of a new encrypted database, with nodes that have its key by now. Raises: as `supply`."""
-        name, asked, records = record["DatabaseName"], record.get("Topology") or {}, self._state.records
+        name, asked, records = record["DatabaseName"], Topology.of_record(record), self._state.records
         self.ring()
         database_topology.check_stays(asked)
         await self._state.found()
@@ -134,10 +135,10 @@ class DatabaseKeys:
         preferred = holders if len(holders) >= max(replication_factor, 1) else survey
         members = database_topology.place(
             replication_factor, database_topology.named_members(asked), nodes, set(nodes) - set(preferred),
-            [records.shared(each)["Topology"] for each in records.names()],
+            [records.topology(each) for each in records.names()],
         )  # fmt: skip
         await self.supply(name, members, survey)
-        return {**record, "Topology": {**asked, "Members": members}}
+        return database_topology.in_record(record, database_topology.with_members(asked, members))
 
     async def supply(self, name: str, tags: Sequence[str], survey: Survey) -> None:
         """Have this node, or else one of these, send the key to those without. Raises: InvalidArgument, Unavailable."""

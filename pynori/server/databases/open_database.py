@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from pynori.cluster.model import database_topology
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
@@ -73,7 +73,7 @@ class OpenDatabase:
         self.used_ms = clock.monotonic_ms()  # when somebody used it last
         # A retired instance refuses requests. It is sealed if it has done so since it was opened, for only then no
         # write of an earlier request can follow.
-        self.is_retired = self.is_sealed = database_topology.is_retired(record["Topology"], state.node_tag)
+        self.is_retired = self.is_sealed = Topology.of_record(record).is_retired(state.node_tag)
         self.disk_failure = ""  # why clients should use another instance for the time being
         self.files_lost = ""  # why it takes no documents any more
         # An empty write that a retired in-memory instance submits last. When it is done, all earlier writes are too.
@@ -137,7 +137,7 @@ class OpenDatabase:
         # The record of a later database of the same name is nothing to this one, which is about to be closed.
         if record is None or group_id(record) != self.group_id:
             return
-        self.is_retired = database_topology.is_retired(record["Topology"], self._state.node_tag)
+        self.is_retired = Topology.of_record(record).is_retired(self._state.node_tag)
         cannot_reopen = self.database.directory is None or bool(self.files_lost)  # closing would lose unsent writes
         self.is_sealed = self.is_retired and (self.is_sealed or cannot_reopen)
         self._seal_in_memory()

@@ -51,7 +51,7 @@ def plan_spread(
     emptied: a node, not among the targets, that gives up every instance which another one can take.
     zones: by tag. A new instance goes to a zone without one, and no move for the balance takes a zone from a database.
     """
-    held = {name: set(groups.instances(each)) - set(groups.moves(each)) for name, each in topologies.items()}
+    held = {name: set(each.instances) - set(each.moves) for name, each in topologies.items()}
     load = Counter(tag for tags in held.values() for tag in tags)
     moves: list[Move] = []
 
@@ -59,7 +59,7 @@ def plan_spread(
         return len({(zones or {}).get(tag) or (tag,) for tag in tags})
 
     def move(name: str, source: str, is_needed: bool) -> bool:
-        taken, staying = {*groups.instances(topologies[name]), *held[name]}, held[name] - {source}
+        taken, staying = {*topologies[name].instances, *held[name]}, held[name] - {source}
         free = [tag for tag in targets if tag not in taken]
         if not is_needed:
             lighter = (tag for tag in free if load[source] - load[tag] >= 2)
@@ -73,7 +73,7 @@ def plan_spread(
         return True
 
     for name, each in topologies.items():
-        while len(held[name]) < each["ReplicationFactor"] and move(name, "", True):
+        while len(held[name]) < each.replication_factor and move(name, "", True):
             pass
         if emptied in held[name]:
             move(name, emptied, True)
@@ -81,7 +81,7 @@ def plan_spread(
         move(name, source, False)
         for source in sorted(targets, key=load.__getitem__, reverse=True)
         for name, each in topologies.items()
-        if source in held[name] and source in each["Members"]
+        if source in held[name] and source in each.members
     ):
         pass
     return moves
@@ -142,7 +142,7 @@ async def replace_node(
     shard_losses: list[str] = []
     if not is_up:
         other = _tag_at(state, url)
-        if old is not None and other != tag and any(other in groups.instances(e) for e in _topologies(state).values()):
+        if old is not None and other != tag and any(other in e.instances for e in _topologies(state).values()):
             raise InvalidArgument(f"the node at {url} is node {other} of the cluster, and has databases")
         # Nothing changes unless the new node responds, and has a master key if it needs one.
         response = await ask_node(url, SEED_OPERATION, {}, state.tls)
@@ -155,7 +155,7 @@ async def replace_node(
             moving_shards = keyvalue.moving(state.tables["cluster"], empty_shards)
             losses = list((await nodes.preview_removal(tag, force=force, is_lost=True)).values())
         if is_dry_run:
-            held = [name for name, known in _topologies(state).items() if tag in groups.instances(known)]
+            held = [name for name, known in _topologies(state).items() if tag in known.instances]
             return tag, Plan(
                 [Move(name, "", tag) for name in held], {}, empty_shards, losses + shard_losses, moving_shards
             )
@@ -172,7 +172,7 @@ async def replace_node(
     moves = [
         Move(name, "", new)
         for name, each in _topologies(state).items()
-        if new not in groups.instances(each) and len(groups.instances(each)) < each["ReplicationFactor"]
+        if new not in each.instances and len(each.instances) < each.replication_factor
     ]
     for move in () if is_dry_run else moves:
         await databases.add_instance(move.database, new, _mentor(state, move.database))
@@ -224,7 +224,7 @@ def _check_lost(
 
     Without `force`, raise OperationFailed if its removal loses data.
     """
-    alone = [name for name, known in _topologies(state).items() if groups.complete_copies(known) == [tag]]
+    alone = [name for name, known in _topologies(state).items() if known.complete_copies == [tag]]
     node_id, away = _node(state, tag)["id"], state.away()
     staying = {node["id"] for each, node in topology.nodes(state.topology).items() if each != tag}
     shards = _shards_on(state, node_id)
@@ -256,7 +256,7 @@ def _tag_at(state: ClusterState, url: str) -> str:
 
 def _mentor(state: ClusterState, name: str) -> str | None:
     """A member that responds, if the usual choice could fall on one that does not."""
-    members, away = state.records.shared(name)["Topology"]["Members"], set(state.away())
+    members, away = state.records.topology(name).members, set(state.away())
     return next((tag for tag in members if tag not in away), None) if away.intersection(members) else None
 
 
@@ -264,13 +264,13 @@ def _blocked(state: ClusterState, moves: list[Move]) -> dict[str, str]:
     """Of the databases that have one of these moves, or an earlier one."""
     moved, away, found = {each.database for each in moves}, set(state.away()), {}
     for name, each in _topologies(state).items():
-        if name not in moved and not each["Promotables"]:
+        if name not in moved and not each.promotables:
             continue
         if state.records.is_disabled(name):
             found[name] = "it is disabled"
-        elif groups.paused(each):
+        elif each.paused:
             found[name] = "its replication is paused"
-        elif away.issuperset((*each["Members"], *each["Rehabs"])):
+        elif away.issuperset((*each.members, *each.rehabs)):
             found[name] = "no node that has it responds"
     return found
 
@@ -283,9 +283,7 @@ async def drain(state: ClusterState, databases: Databases, tag: str, is_drained:
     _require_level(state, "draining")
     await state.driver.read_barrier()
     if is_drained and tag not in state.away():
-        served = [
-            name for name, known in _topologies(state).items() if tag in known["Members"] and known["Members"][1:]
-        ]
+        served = [name for name, known in _topologies(state).items() if tag in known.members and known.members[1:]]
         await for_databases(served, partial(databases.removal.wait_until_sent, tag=tag))
     state.refuse_after_removal()
     node = {name: value for name, value in _node(state, tag).items() if name != topology.DRAINED}
@@ -295,11 +293,11 @@ async def drain(state: ClusterState, databases: Databases, tag: str, is_drained:
     kept, away = [], set(state.away())
     for name, each in _topologies(state).items():
         if not is_drained:
-            if groups.is_drained(each, tag):
+            if each.is_drained(tag):
                 await state.records.change_topology(name, partial(groups.undrain, tag=tag))
-        elif tag in each["Members"] and not set(each["Members"]) - away - {tag}:
+        elif tag in each.members and not set(each.members) - away - {tag}:
             kept.append(name)
-        elif tag in (*each["Members"], *each["Rehabs"]) and not groups.is_retired(each, tag):
+        elif tag in (*each.members, *each.rehabs) and not each.is_retired(tag):
             await state.records.change_topology(name, partial(groups.drain, tag=tag))
     return kept
 
@@ -307,7 +305,7 @@ async def drain(state: ClusterState, databases: Databases, tag: str, is_drained:
 def _topologies(state: ClusterState) -> dict[str, Topology]:
     """By name as it is spelt. An instance that is being restored has nothing to hand on yet."""
     records = state.records
-    return {name: records.shared(name)["Topology"] for name in records.names() if not records.restoring_on(name)}
+    return {name: records.topology(name) for name in records.names() if not records.restoring_on(name)}
 
 
 def _node(state: ClusterState, tag: str) -> topology.Node:

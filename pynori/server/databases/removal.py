@@ -61,10 +61,10 @@ class Removal:
     async def preview(self, name: str, tag: str, terms: Terms, silent: frozenset[str] = frozenset()) -> str:
         """Return the writes that `remove` would lose now, or "" for none. Raises OperationFailed if it would refuse."""
         survey = await self.reports.survey(name, silent)
-        if tag not in groups.instances(survey.topology):
+        if tag not in survey.topology.instances:
             return ""
         step = next_step(survey, tag, terms, None, is_late=False)
-        if groups.complete_copies(survey.topology) == [tag]:
+        if survey.topology.complete_copies == [tag]:
             group = describe_group(survey.name)
             raise LastCopy(f"node {tag} has the only complete copy of {group}. Wait until another is complete.")
         return step.loss if isinstance(step, Delete) else ""
@@ -94,7 +94,7 @@ class Removal:
                         case Retire() if not (is_late and before):
                             retired = groups.leave(survey.topology, tag, terms.keeps_files, not terms.keeps_factor)
                             await records.replace_topology(name, survey.topology, retired)
-                            before = before or dict(survey.topology)
+                            before = before or survey.topology
                             deadline, pause_ms = max(deadline, loop.time() + FORCED_HAND_OVER_MS / 1_000), LOOK_MS_MIN
                         case Retire():
                             group = describe_group(name)
@@ -116,7 +116,7 @@ class Removal:
         self, survey: Survey, tag: str, terms: Terms, sampled: str | None, is_late: bool
     ) -> Wait | Retire | Delete:
         """A refusal must not rest on a topology that has changed while the nodes were asked."""
-        if self._state.records.shared(survey.name)["Topology"]["Stamp"] != survey.topology["Stamp"]:
+        if self._state.records.topology(survey.name).stamp != survey.topology.stamp:
             raise RaftConcurrency(f"the topology of database '{survey.name}' has changed")
         return next_step(survey, tag, terms, sampled, is_late)
 
@@ -154,7 +154,7 @@ class Removal:
         survey = await self.reports.survey(name)
         sampled = survey.vector(tag)
         while sampled is not None and not survey.is_disabled:
-            others = [other for other in survey.topology["Members"] if other != tag and survey.is_sound(other)]
+            others = [other for other in survey.topology.members if other != tag and survey.is_sound(other)]
             if not others or any(survey.has_all(other, sampled) for other in others):
                 return
             standstill = survey.standstill(tag, others)

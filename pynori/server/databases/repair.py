@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pynori.cluster.model import database_topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.state import ClusterState
 from pynori.errors import DatabaseNotRelevant, OperationFailed, PynoriError
@@ -19,7 +18,7 @@ async def repair(state: ClusterState, databases: Databases, name: str, force: bo
         raise DatabaseNotRelevant(f"Database '{name}' is not on node {tag}")
     survey = await databases.removal.reports.survey(name)
     name = survey.name
-    sound = [other for other in survey.topology["Members"] if other != tag and survey.is_sound(other)]
+    sound = [other for other in survey.topology.members if other != tag and survey.is_sound(other)]
     if not sound:
         raise OperationFailed(
             f"no other member has a sound copy of {describe_group(name)} open. "
@@ -35,5 +34,5 @@ async def repair(state: ClusterState, databases: Databases, name: str, force: bo
             raise OperationFailed(
                 f"the files are gone, but the copy has not begun: {error.message}. {advice}"
             ) from None
-    known = records.shared(name)["Topology"]
-    return database_topology.mentor(known, tag) or sound[0], loss
+    known = records.topology(name)
+    return known.mentor(tag) or sound[0], loss

@@ -67,7 +67,7 @@ def of_cluster(monitor: Monitor, backups: Backups) -> Facts:
     databases = []
     for key, group in state.records.topologies().items():
         name = state.records.shared(key)["DatabaseName"]
-        nodes = [*group["Members"], *group["Promotables"], *group["Rehabs"]]
+        nodes = group.instances
         databases.append(
             {
                 "Name": name,

@@ -22,7 +22,8 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, POSITION, Transaction, guard_index
-from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database, StreamItem
@@ -54,6 +55,7 @@ class ClusterTransactions(Part):
     def __init__(self, database: Database, record: Record, state: ClusterState) -> None:
         self._database = database
         self._record = record
+        self._topology = Topology.of_record(record)
         self._name: str = record["DatabaseName"]
         self._state = state
         self._turn = asyncio.Lock()
@@ -146,7 +148,7 @@ class ClusterTransactions(Part):
             ]
 
     def _own_result(self, index: int, seen: Seen, newest: StreamItem | None) -> Seen:
-        last_index = 0 if newest is None else guard_index(newest.change_vector, self._trxn_id)
+        last_index = 0 if newest is None else guard_index(newest.change_vector, self._topology.transactions_id)
         if seen.is_delete:
             return Seen(seen.id, is_delete=True, change_vector="", has_deleted=last_index >= index)
         is_own = newest is not None and last_index == index and "FromClusterTransaction" in newest.flags
@@ -170,7 +172,7 @@ class ClusterTransactions(Part):
                         "Key": GUARD_PREFIX + id,
                         "Index": guard.index,
                         "Value": msgspec.Raw(guard.value),
-                        "ChangeVector": f"TRXN:{guard.index}-{self._trxn_id}",
+                        "ChangeVector": f"TRXN:{guard.index}-{self._topology.transactions_id}",
                     }
         return guards
 
@@ -198,7 +200,7 @@ class ClusterTransactions(Part):
         etag = self._database.last_etag
         try:
             await self._state.driver.read_barrier()
-            if self._is_closed or self._state.records.group_id(self._name) != group_id(self._record):
+            if self._is_closed or self._state.records.group_id(self._name) != self._topology.group_id:
                 return 0
         except PynoriError as error:
             log.info("tombstones", f"tombstones are kept until the next purge: {error}", db=self._name)
@@ -244,18 +246,16 @@ class ClusterTransactions(Part):
         """A change vector that covers those of all applied transactions. The database's own vector leaves them out."""
         left = self._state.transactions.oldest(self._name, 1, self._applied)
         raft_index = left[0].index - 1 if left else self._state.raft_index
-        return f"RAFT:{self.first_command - 1}-{group_id(self._record)}, TRXN:{raft_index}-{self._trxn_id}"
+        topology = self._topology
+        return f"RAFT:{self.first_command - 1}-{topology.group_id}, TRXN:{raft_index}-{topology.transactions_id}"
 
     def own_from(self, first: int) -> str:
-        return f"RAFT:{first}-{group_id(self._record)}, TRXN:1-{self._trxn_id}"
-
-    @property
-    def _trxn_id(self) -> str:
-        return str(self._record["Topology"]["ClusterTransactionIdBase64"])
+        return f"RAFT:{first}-{self._topology.group_id}, TRXN:1-{self._topology.transactions_id}"
 
     def follow(self, record: Record) -> None:
         """Apply the next transactions with the ids and instances of this record."""
         self._record = record
+        self._topology = Topology.of_record(record)
 
     def remember(self) -> int:
         return self._reported
@@ -367,8 +367,8 @@ class ClusterTransactions(Part):
 
     def _add(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
         """Returns by their places the results of the commands that it leaves out. Any thread may call it."""
-        group, seen = group_id(self._record), dict[int, Seen]()
-        has_others = len(instances(self._record)) > 1
+        group, seen = self._topology.group_id, dict[int, Seen]()
+        has_others = len(self._topology.instances) > 1
         vectors = self._present([command.id for command in transaction.commands]) if has_others else {}
         # A document may stand in a transaction more than once; what is expected of it holds before the first.
         expected = dict(vectors)
@@ -378,7 +378,7 @@ class ClusterTransactions(Part):
                 continue
             vector = f"RAFT:{number}-{group}"
             if transaction.guarded:
-                vector += f", TRXN:{transaction.index}-{self._trxn_id}"
+                vector += f", TRXN:{transaction.index}-{self._topology.transactions_id}"
             before = expected.pop(command.id, None)
             if command.document is None:
                 batch.delete(command.id, before, source_change_vector=vector, exact=True, ticks=transaction.ticks)

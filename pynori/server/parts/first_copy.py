@@ -7,6 +7,7 @@ instance that it comes from may be deleted afterwards.
 from __future__ import annotations
 
 from pynori.cluster.model import sharding
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, State
 from pynori.documents.database import Database
@@ -26,7 +27,7 @@ class FirstCopy(Part):
 
     def follow(self, record: Record) -> None:
         is_new_shard = sharding.is_shard(record) and Shard.of(record).state is State.FILLING
-        is_running = is_new_shard or self._node_tag in record["Topology"]["Promotables"]
+        is_running = is_new_shard or self._node_tag in Topology.of_record(record).promotables
         rules = (record.get("Revisions"), record.get("RevisionsForConflicts")) if is_running else None
         if rules != self._rules:  # new rules must not apply to the earlier writes that are still on their way
             self._rules = rules

@@ -22,7 +22,6 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from pynori import limits
-from pynori.cluster.model.records import instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, Database
 from pynori.documents.locks import Holder, Lock
@@ -87,7 +86,7 @@ class Holds(Part):
     async def catch_up(self, index: int) -> int:
         """Apply all transactions up to a raft index at least, and return the index up to which they are applied."""
         await self._state.wait_for_index(index)
-        has_others = len(instances(self._state.records.shared(self._database.name))) > 1
+        has_others = len(self._state.records.instances(self._database.name)) > 1
         if has_others and not self._is_complete():
             raise Unavailable(f"node {self._state.node_tag} does not have all documents of '{self._database.name}' yet")
         return await self.apply_agreed()

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pynori.cluster.model import sharding
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, values_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
@@ -178,4 +179,4 @@ def _is_being_filled(record: Record, node_tag: str) -> bool:
     """Return whether a node's instance is a new copy of a shard, made by a resharding or a move."""
     if not sharding.is_shard(record):
         return False
-    return sharding.state_of(record) is sharding.State.FILLING or node_tag in record["Topology"]["Promotables"]
+    return sharding.state_of(record) is sharding.State.FILLING or node_tag in Topology.of_record(record).promotables

@@ -12,8 +12,8 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Any
 
 from pynori.cluster.model import topology
-from pynori.cluster.model.database_topology import ALL_NODES, destinations, is_drained, paused, role
-from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.model.database_topology import ALL_NODES, Topology
+from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.model.sharding import REPLACED, State, state_of
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import ClusterState
@@ -81,12 +81,13 @@ class DatabaseReplication(Replication, Part):
     def follow(self, record: Record) -> None:
         """Open and close links, and change the rules that resolve conflicts."""
         node, urls = self._state.node_tag, self._state.node_urls("")
+        group = Topology.of_record(record)
         wanted = [
             Destination(tag, record["DatabaseName"], (urls[tag],), bytes_per_second=move_rate(record, tag))
-            for tag in destinations(record["Topology"], node)
+            for tag in group.destinations(node)
             if urls.get(tag)
         ]
-        siblings = [tag for tag in instances(record) if tag != node]
+        siblings = [tag for tag in group.instances if tag != node]
         receivers = [owner_of(tag) for tag in siblings]
         for task in record[external_replication.LIST_NAME]:
             if responsible_node(record, task["TaskId"]) == node:
@@ -96,11 +97,11 @@ class DatabaseReplication(Replication, Part):
         if (shard_map := self._state.sharded.maps.get(record["DatabaseName"].lower())) is not None:
             wanted += feeds(shard_map, record["DatabaseName"], node, self._state.node_urls(self._state.url))
         self._follow_retirement(state_of(record) is State.RETIRED)
-        holders = {*record["Topology"]["Members"], *record["Topology"]["Rehabs"]}
+        holders = {*group.members, *group.rehabs}
         self._is_holder = node in holders
         if receivers:
             self.lineage.on_publish(self.lineage.published)
-        held = set(paused(record["Topology"]))
+        held = set(group.paused)
         self.is_paused = lambda to: bool(held & {ALL_NODES, node}) or (to.is_internal and to.name in held)
         self.link_to(wanted, ConflictRules.of_record(record), receivers, holders - {node})
         self._end_recovery(False)
@@ -311,10 +312,11 @@ async def verify_members(
     record = state.records.shared(name)
     sides: dict[str, Side] = {}
     unreached: dict[str, str] = {}
+    group = Topology.of_record(record)
     async with AsyncExitStack() as stack:
-        for tag in sorted(instances(record)):
-            if tag not in record["Topology"]["Members"] and not is_drained(record["Topology"], tag):
-                unreached[tag] = f"it is a {str(role(record['Topology'], tag)).lower()}, and not a member yet"
+        for tag in sorted(group.instances):
+            if tag not in group.members and not group.is_drained(tag):
+                unreached[tag] = f"it is a {str(group.role(tag)).lower()}, and not a member yet"
                 continue
             try:
                 if tag == state.node_tag:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pynori.cluster.model import database_topology as groups
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.supervision.supervisor import BEHIND, INDEXING
 from pynori.documents.database import Database
 from pynori.errors import PynoriError
@@ -26,15 +27,14 @@ class ReplicationHealth(Part):
         self._copies = self._factor = 1
 
     def follow(self, record: Record) -> None:
-        topology = record["Topology"]
-        reasons = topology.get("DemotionReasons") or {}
-        fallen = [tag for tag in topology["Rehabs"] if not _is_planned(topology, tag)]
-        self._rehabs = {tag: reasons.get(tag) or "it has to catch up" for tag in fallen}
+        topology = Topology.of_record(record)
+        fallen = [tag for tag in topology.rehabs if not _is_planned(topology, tag)]
+        self._rehabs = {tag: topology.reasons.get(tag) or "it has to catch up" for tag in fallen}
         now_ms = self._clock.monotonic_ms()
-        self._leaving_since_ms = {tag: self._leaving_since_ms.get(tag, now_ms) for tag in groups.leaving(topology)}
-        self._paused = groups.paused(topology)
-        self._copies = len(groups.instances(topology))
-        self._factor = topology["ReplicationFactor"]
+        self._leaving_since_ms = {tag: self._leaving_since_ms.get(tag, now_ms) for tag in topology.leaving}
+        self._paused = topology.paused
+        self._copies = len(topology.instances)
+        self._factor = topology.replication_factor
 
     def problems(self) -> list[Problem]:
         of_group = [*self._of_copies(), *self._of_instances(), *self._of_removals()]
@@ -104,9 +104,9 @@ class ReplicationHealth(Part):
         return found
 
 
-def _is_planned(topology: Record, tag: str) -> bool:
+def _is_planned(topology: Topology, tag: str) -> bool:
     """Return whether an instance is a rehab because of maintenance, and nothing keeps it from going on."""
-    if groups.is_drained(topology, tag) or groups.is_retired(topology, tag):
+    if topology.is_drained(tag) or topology.is_retired(tag):
         return True
-    is_catching_up = topology["PromotablesStatus"].get(tag) in (groups.WAITING, BEHIND, INDEXING)
-    return is_catching_up and topology["DemotionReasons"].get(tag) == groups.UNDRAINED
+    is_catching_up = topology.statuses.get(tag) in (groups.WAITING, BEHIND, INDEXING)
+    return is_catching_up and topology.reasons.get(tag) == groups.UNDRAINED

@@ -14,6 +14,7 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model import topology
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.state import ClusterState
 from pynori.cluster.supervision import reports
 from pynori.cluster.supervision.reports import FAILED, FULL, IDLE, OPEN, OPENING, InstanceReport, NodeHealth, Sender
@@ -110,13 +111,13 @@ class Supervision(Service):
         tag = self._state.node_tag
         found = {}
         for key, group in self._state.records.topologies().items():
-            if tag in group["Members"] or tag in group["Promotables"] or tag in group["Rehabs"]:
-                found[key] = self._instance(key, group, is_member=tag in group["Members"])
+            if tag in group.instances:
+                found[key] = self._instance(key, group, is_member=tag in group.members)
         self._etags = {key: each.last_etag for key, each in found.items()}
         return found
 
-    def _instance(self, key: str, group: dict[str, Any], is_member: bool) -> InstanceReport:
-        id, stamp = group["DatabaseTopologyIdBase64"], int(group["Stamp"]["Index"])
+    def _instance(self, key: str, group: Topology, is_member: bool) -> InstanceReport:
+        id, stamp = group.group_id, group.stamp
         opened, failure = self._databases.look_up(key)
         unloaded = self._databases.unloaded.get(key)
         if unloaded is not None and not self._databases.has_turn(key):

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from datetime import timedelta
 from typing import Final
 
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
@@ -95,9 +95,9 @@ class Balancer:
         if not balancing.moves_shards or state.records.is_encrypted(shard_map.record_name):
             return False
         targets = state.sharded.open_nodes(shard_map.name)
-        topologies = {shard.name: dict(shard.topology) for shard in shard_map.shards}
+        topologies = {shard.name: shard.topology for shard in shard_map.shards}
         for move in relocation.plan_spread(topologies, targets, zones=relocation.zones_of(state)):
-            may_move = move.source and not topologies[move.database]["PriorityOrder"]
+            may_move = move.source and not topologies[move.database].priority_order
             if may_move and await self._fits(shard_map, move.database, move.target):
                 text = f"{describe_group(move.database)} moves from {move.source} to {move.target}"
                 log.info("sharding", text, db=shard_map.name)
@@ -142,5 +142,5 @@ class Balancer:
 
 def _is_at_rest(group: Shard) -> bool:
     known = group.topology
-    is_changing = known["Promotables"] or known["Rehabs"] or database_topology.moves(known)
-    return group.state is sharding.State.SERVING and not is_changing and not database_topology.paused(known)
+    is_changing = known.promotables or known.rehabs or known.moves
+    return group.state is sharding.State.SERVING and not is_changing and not known.paused

@@ -14,7 +14,7 @@ from typing import Any, Final, Protocol
 import msgspec
 
 from pynori import limits
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import Shard, ShardMap
 from pynori.cluster.state import ClusterState
 from pynori.errors import DatabaseClosed, DatabaseDisabled, LimitExceeded, PynoriError, Unavailable
@@ -209,7 +209,7 @@ class JoinedChanges:
         ids = [int(name) for name in names if name.isascii() and name.isdigit() and len(name) < 19]
         network = self._shards.network
         for group in self._map().groups:
-            for node in database_topology.instances(group.topology):
+            for node in group.topology.instances:
                 if node not in self._operations and network.is_reachable(node):
                     with suppress(Unavailable):  # the next look tries again
                         _, items = await network.send(Instance.of(group, node), WATCH_OPERATIONS, (ids,))

@@ -10,6 +10,7 @@ from pynori import limits
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.sharding import busy_error
 from pynori.cluster.model import database_topology, records, sharding, topology
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.shardable import CORRECTIONS, Corrections
@@ -80,7 +81,7 @@ class ShardChanges:
         if self._state.records.has(name) or self._state.sharded.get(name):
             raise AlreadyExists(f"Database '{name}' already exists!")
         numbers, wanted, is_dynamic = _asked_shards(asked)
-        factors = [topology.get("ReplicationFactor") or 0 for topology in asked["Shards"].values() if topology]
+        factors = [Topology(shard).replication_factor for shard in asked["Shards"].values() if shard]
         ids = (base64_id(self._rand), base64_id(self._rand))
         complete = records.new_record({**record, "Topology": {"DynamicNodesDistribution": is_dynamic}}, [], ids)
         check_shardable(complete, await self._corrections_for(complete))
@@ -88,7 +89,7 @@ class ShardChanges:
         numbered = [{**group, "Number": number} for number, group in zip(numbers, groups, strict=True)]
         index, _ = await self._state.sharded.propose("create", record=complete, groups=numbered)
         await self._until_served(name)
-        return CreatedDatabase(index, name, shown_topology(self._state.sharded.find(name)))
+        return CreatedDatabase(index, name, self._state.sharded.find(name).shown_topology)
 
     async def _until_served(self, name: str) -> None:
         """Wait for the instances of a new database. If one on this node cannot be opened, delete the database again."""
@@ -109,7 +110,7 @@ class ShardChanges:
             raise OperationFailed(f"database '{shard_map.name}' has lost no shard")
         record = self._state.records.shared(shard_map.record_name)
         wanted = [(shard_map.lost if replaces_lost else (), nodes)]
-        factor = replication_factor or record["Topology"]["ReplicationFactor"]
+        factor = replication_factor or Topology.of_record(record).replication_factor
         (group,) = await self._empty_groups(record, factor, wanted, shard_map.shards)
         _, number = await self._state.sharded.propose("add_shard", database=name, group=group)
         shard = self._state.sharded.find(name).numbered(number)
@@ -180,7 +181,7 @@ class ShardChanges:
             raise busy_error(shard_map)
         replaced = {source.group_id for source in change.sources}
         staying = [] if shard_map is None else [shard for shard in shard_map.shards if shard.group_id not in replaced]
-        factor = change.replication_factor or max(source.topology["ReplicationFactor"] for source in change.sources)
+        factor = change.replication_factor or max(source.topology.replication_factor for source in change.sources)
         wanted = change.wanted
         among: Collection[str] | None = None
         if nodes:
@@ -251,7 +252,7 @@ class ShardChanges:
         """Return the nodes for new shards of an encrypted database. Its key goes only where an operator has sent it."""
         key_survey = await self._databases.keys.survey(name)
         keeping = {tag for tag in self._state.sharded.open_nodes(name) if key_survey.get(tag)}
-        return keeping | {tag for shard in shards for tag in database_topology.instances(shard.topology)}
+        return keeping | {tag for shard in shards for tag in shard.topology.instances}
 
     async def _map(self, name: str) -> ShardMap:
         await self._databases.catch_up(name)
@@ -263,9 +264,9 @@ class ShardChanges:
         if record is None:
             raise NamedDatabaseDoesNotExist(name)
         check_shardable(record, await self._corrections_for(record))
-        group_id = records.group_id(record)
+        known = Topology.of_record(record)
         state = sharding.State.SERVING
-        return Shard(record["DatabaseName"], sharding.ORIGINAL, group_id, ALL_BUCKETS, state, record["Topology"])
+        return Shard(record["DatabaseName"], sharding.ORIGINAL, known.group_id, ALL_BUCKETS, state, known)
 
     async def _corrections_for(self, record: Mapping[str, Any]) -> Corrections:
         return await self._state.definitions.corrections_for(record["Indexes"].values())
@@ -291,7 +292,7 @@ class ShardChanges:
         is_settled = all(named for _, named in wanted) and not any(sizes)
         room = Room(dict.fromkeys(tags)) if is_settled else await survey(self._network, tags)
         factor = min(factor, len(tags))
-        others = [database_topology.instances(shard.topology) for shard in staying]
+        others = [shard.topology.instances for shard in staying]
 
         def choose(position: int, roomy: Sequence[str], placed: Sequence[Sequence[str]]) -> list[str]:
             _, named = wanted[position]
@@ -315,7 +316,7 @@ class ShardChanges:
     ) -> list[dict[str, Any]]:
         """Return new groups as the cluster's commands take them. The nodes of an encrypted database get its key."""
         if records.is_encrypted(record):
-            database_topology.check_stays(record["Topology"])
+            database_topology.check_stays(Topology.of_record(record))
             name, keys = sharding.plain_name(record["DatabaseName"]), self._databases.keys
             key_survey = await keys.survey(name)
             holders = [tag for tag, check in key_survey.items() if check][:1]
@@ -326,18 +327,9 @@ class ShardChanges:
         ]
 
 
-def shown_topology(shard_map: ShardMap) -> dict[str, Any]:
-    """Return the topology that clients see of a sharded database: the nodes that orchestrate its requests."""
-    like = (shard_map.shards or shard_map.groups)[0].topology
-    ids = (shard_map.id, like["ClusterTransactionIdBase64"])
-    shown = database_topology.new(shard_map.nodes(), ids, like["DynamicNodesDistribution"])
-    stamp = {**like["Stamp"], "Index": shard_map.topology_index}
-    return {**shown, "ReplicationFactor": shard_map.replication_factor, "Stamp": stamp}
-
-
 def _nodes_of(shard: Shard) -> Sequence[str]:
     """Return the nodes for a shard's successor. Those in rehab count, or the replication factor would drop."""
-    return database_topology.complete_copies(shard.topology)[: shard.topology["ReplicationFactor"]]
+    return shard.topology.complete_copies[: shard.topology.replication_factor]
 
 
 def _unfinished_moves(shard_map: ShardMap) -> list[tuple[str, str]]:
@@ -345,8 +337,8 @@ def _unfinished_moves(shard_map: ShardMap) -> list[tuple[str, str]]:
     return [
         (shard.name, node)
         for shard in shard_map.shards
-        for node in database_topology.moves(shard.topology).values()
-        if node in shard.topology["Promotables"]
+        for node in shard.topology.moves.values()
+        if node in shard.topology.promotables
     ]
 
 
@@ -373,10 +365,9 @@ def asks_for_shards(record: Mapping[str, Any]) -> bool:
 
 def with_default_shards(record: Record, shard_count: int) -> Record:
     """Return a client's record with so many shards, unless it names shards or nodes itself."""
-    known = record.get("Topology")
-    if not shard_count or asks_for_shards(record) or (isinstance(known, dict) and known.get("Members")):
+    if not shard_count or asks_for_shards(record) or Topology.of_record(record).members:
         return record
-    return {**record, "Sharding": {"Shards": {str(number): known for number in range(shard_count)}}}
+    return {**record, "Sharding": {"Shards": {str(number): record.get("Topology") for number in range(shard_count)}}}
 
 
 def with_shards(record: Record, shards: Sequence[Mapping[str, Any]]) -> Record:
@@ -398,11 +389,11 @@ def _asked_shards(asked: Mapping[str, Any]) -> tuple[list[int], list[Wanted], bo
     if not is_table or not all(key.isascii() and key.isdecimal() and len(key) <= 6 for key in shards):
         raise InvalidArgument("'Shards' of 'Sharding' must be an object with a topology under the number of each shard")
     _check_count(len(shards))
-    topologies = {int(key): value or {} for key, value in shards.items()}
+    topologies = {int(key): Topology(value or {}) for key, value in shards.items()}
     if len(topologies) != len(shards):
         raise InvalidArgument("'Shards' of 'Sharding' must name each number once")
-    if not all(type(given.get("ReplicationFactor") or 0) is int for given in topologies.values()):
-        raise InvalidArgument("'ReplicationFactor' of a shard must be an integer")
+    for given in topologies.values():
+        database_topology.check_shard_factor(given)
     numbers = sorted(topologies)
     if asked.get("BucketRanges"):
         parts = _asked_buckets(asked["BucketRanges"], numbers)
@@ -411,7 +402,7 @@ def _asked_shards(asked: Mapping[str, Any]) -> tuple[list[int], list[Wanted], bo
     wanted = [
         (part, database_topology.named_members(topologies[number])) for number, part in zip(numbers, parts, strict=True)
     ]
-    return numbers, list(wanted), any(given.get("DynamicNodesDistribution") for given in topologies.values())
+    return numbers, list(wanted), any(given.is_dynamic for given in topologies.values())
 
 
 def _asked_buckets(ranges: Any, numbers: Sequence[int]) -> list[Buckets]:

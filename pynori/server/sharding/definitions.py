@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import closing
 from typing import Any, Final
 
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.shardable import Corrections, index_refusals
 from pynori.documents.database import Database
 from pynori.errors import NotSupportedInSharding, OperationFailed
@@ -30,7 +31,7 @@ async def check_loads(record: Mapping[str, Any], databases: Databases, node_tag:
     """Raise NotSupportedInSharding, which lists the indexes of an unsharded database that load across buckets."""
     if not any(map(_may_load, record["Indexes"].values())):
         return
-    name, members = record["DatabaseName"], record["Topology"]["Members"]
+    name, members = record["DatabaseName"], Topology.of_record(record).members
     if node_tag not in members:
         raise OperationFailed(
             f"the indexes of database '{name}' may load documents, which only its own nodes can check. "

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import sharding
 from pynori.cluster.model.sharding import ShardMap
 from pynori.server.databases.open_database import OpenDatabase
 
@@ -30,9 +30,9 @@ def families(maps: Sequence[ShardMap], instances: Sequence[OpenDatabase]) -> Ite
         reshardings.add_metric([shard_map.name], shard_map.resharding is not None)
         for group in shard_map.groups:
             buckets.add_metric([group.name, group.state.lower()], sharding.count(group.buckets))
-            moves.add_metric([group.name], len(database_topology.moves(group.topology)))
-            for field, role in database_topology.ROLES.items():
-                for tag in group.topology[field]:
+            moves.add_metric([group.name], len(group.topology.moves))
+            for role, tags in group.topology.by_role.items():
+                for tag in tags:
                     nodes.add_metric([group.name, tag, role.lower()], 1)
     for opened in instances:
         if opened.shard.instance is not None:

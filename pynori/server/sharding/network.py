@@ -77,8 +77,8 @@ class ShardNetwork:
     ) -> Awaitable[Any]:
         if instance.node == self._state.node_tag:
             return self._serve(instance.name, instance.group_id, name, arguments, input)
-        record = self._state.tables["records"].get(instance.name.lower())
-        stamp = None if record is None else record["Topology"]["Stamp"]["Index"]
+        records = self._state.records
+        stamp = records.topology(instance.name).stamp if records.has(instance.name) else None
         addressed = (instance.name, instance.group_id, stamp, arguments)
         if (peer := self._peers.get(instance.node)) is not None:
             return peer.call(name, addressed, input)

@@ -6,10 +6,10 @@ import asyncio
 from contextlib import suppress
 from typing import Any, Final
 
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import sharding
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
-from pynori.server.sharding.changes import Plan, shown_topology
+from pynori.server.sharding.changes import Plan
 from pynori.sharding.resharding import (
     CannotFinish,
     NotReady,
@@ -58,10 +58,12 @@ async def _describe_group(shards: Shards, group: Shard) -> dict[str, Any]:
         "Name": group.name,
         "State": group.state.value,
         "Buckets": group.buckets,
-        **{role: group.topology[role] for role in database_topology.ROLES},
-        "Moves": database_topology.moves(group.topology),
+        "Members": group.topology.members,
+        "Promotables": group.topology.promotables,
+        "Rehabs": group.topology.rehabs,
+        "Moves": group.topology.moves,
     }
-    described["CopyPause"] = await copy_pause(shards, group, list(described["Moves"].values()))
+    described["CopyPause"] = await copy_pause(shards, group, list(group.topology.moves.values()))
     try:
         report = await _report(shards, group, shards.preferred_node(group))
     except NotReady as error:
@@ -120,10 +122,10 @@ def describe_plan(plan: Plan) -> dict[str, Any]:
 
 def shown_record(shard_map: ShardMap, record: Record) -> Record:
     """Return the record that clients read of a sharded database, in RavenDB's form. `record` is that of any shard."""
-    topology = shown_topology(shard_map)
+    topology = shard_map.shown_topology.stored
     ranges = sorted((start, shard.number) for shard in shard_map.shards for start, _ in shard.buckets)
     shown = {
-        "Shards": {str(shard.number): database_topology.for_clients(shard.topology) for shard in shard_map.shards},
+        "Shards": {str(shard.number): shard.topology.for_clients() for shard in shard_map.shards},
         "Orchestrator": {"Topology": topology},
         "BucketRanges": [{"BucketRangeStart": start, "ShardNumber": number} for start, number in ranges],
         "Prefixed": [],

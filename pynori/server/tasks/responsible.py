@@ -8,8 +8,8 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, guard_index
-from pynori.cluster.model.database_topology import is_retired, task_runner
-from pynori.cluster.model.records import all_tasks, instances
+from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.records import all_tasks
 from pynori.cluster.model.sharding import Shard, State, is_shard, state_of
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, StoredDocument
@@ -36,21 +36,22 @@ def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
     others. The tasks of a silent member go to the others. When it becomes a rehab, those that are left take all tasks
     in turn. A task that is pinned stays with its mentor for as long as that has an instance that serves.
     """
-    members: list[str] = sorted(record["Topology"]["Members"])
+    topology = Topology.of_record(record)
+    members = sorted(topology.members)
     mentors = {task["TaskId"]: task.get("MentorNode") or "" for task in all_tasks(record)}
     if not members or task_id not in mentors or not runs_tasks(record):
         return ""
     if is_shard(record) and not Shard.of(record).is_first and task_id in cdc_sink_ids(record):
         return ""
     is_pinned = any(task["TaskId"] == task_id and task.get("PinToMentorNode") for task in all_tasks(record))
-    topology, mentor = record["Topology"], mentors[task_id]
-    if is_pinned and mentor in instances(record) and not is_retired(topology, mentor):
+    mentor = mentors[task_id]
+    if is_pinned and mentor in topology.instances and not topology.is_retired(mentor):
         return mentor
     if mentor in members:
-        return task_runner(topology, mentor, task_id)
+        return topology.task_runner(mentor, task_id)
     free = sorted(id for id, tag in mentors.items() if tag not in members)
     turn, place = divmod(free.index(task_id), len(members))
-    return task_runner(topology, members[place], turn)
+    return topology.task_runner(members[place], turn)
 
 
 class ClusterHost(Host):
@@ -70,7 +71,8 @@ class ClusterHost(Host):
         if not runs_tasks(record):
             return False
         unfit = self.clock_watch.outvoted_nodes() if task.needs_clock else ()
-        return next((tag for tag in record["Topology"]["Members"] if tag not in unfit), "") == self._state.node_tag
+        members = self._state.records.topology(self._database.name).members
+        return next((tag for tag in members if tag not in unfit), "") == self._state.node_tag
 
     def has_majority(self) -> bool:
         """A node on its own is its majority, also while its full disk takes no changes of the cluster's state."""
@@ -83,7 +85,7 @@ class ClusterHost(Host):
     async def expired(self, documents: list[StoredDocument]) -> None:
         """The guard of a cluster-wide transaction would keep the id taken. One that has moved since stays."""
         name, values = self._database.name, self._state.compare_exchange
-        transactions_id = self._state.records.shared(name)["Topology"]["ClusterTransactionIdBase64"]
+        transactions_id = self._state.records.topology(name).transactions_id
         guards = {GUARD_PREFIX + each.id: guard_index(each.change_vector, transactions_id) for each in documents}
         # A change vector also counts transactions that other instances made for other documents.
         own = [key for key, index in guards.items() if index and self._database.value_of(key) is not None]

@@ -7,8 +7,6 @@ from typing import Any
 
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.subscriptions import STARTS, TABLE, key_of
-from pynori.cluster.model.database_topology import is_retired, task_runner
-from pynori.cluster.model.records import instances
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
@@ -61,22 +59,23 @@ class ClusterSubscriptions(Store):
         record = self._state.records.shared(self._database)
         if not runs_tasks(record):
             return ""
-        members, everyone = sorted(record["Topology"]["Members"]), sorted(instances(record))
-        topology, mentor = record["Topology"], str(entry["MentorNode"])
-        if entry["PinToMentorNode"] and mentor in everyone and not is_retired(topology, mentor):
+        topology = self._state.records.topology(self._database)
+        members, everyone = sorted(topology.members), sorted(topology.instances)
+        mentor = str(entry["MentorNode"])
+        if entry["PinToMentorNode"] and mentor in everyone and not topology.is_retired(mentor):
             return mentor
         if mentor in members:
-            return task_runner(topology, mentor, entry["Slot"])
+            return topology.task_runner(mentor, entry["Slot"])
         if not members:
             return ""
         # From the last node backwards, because the tasks of the record begin with the first.
         turn, place = divmod(entry["Slot"], len(everyone))
         home = everyone[-1 - place]
-        return task_runner(topology, home if home in members else members[turn % len(members)], turn)
+        return topology.task_runner(home if home in members else members[turn % len(members)], turn)
 
     def check_mentor(self, tag: str) -> None:
         shard_map = self._state.sharded.maps.get(self._database.lower())
-        if tag not in (shard_map.nodes() if shard_map else instances(self._state.records.shared(self._database))):
+        if tag not in (shard_map.nodes() if shard_map else self._state.records.instances(self._database)):
             name = plain_name(self._database)
             raise InvalidArgument(f"'MentorNode' must be a node of database '{name}', got '{tag[:40]}'")
 

@@ -96,7 +96,7 @@ MUTANTS = {
     ),
     "group may lose its last member": one(
         "pynori.cluster.supervision.supervisor",
-        "if reason is not None and any(self.is_fresh(other) for other in self.topology[\"Members\"] if other != tag):",
+        "if reason is not None and any(self.is_fresh(other) for other in self.topology.members if other != tag):",
         "if reason is not None:",
         missed="tests/cluster/test_supervisor.py finds it",
     ),
@@ -164,7 +164,7 @@ GUARDS = {
     ),
     "a retirement need not be of the current topology": one(
         "pynori.cluster.commands.databases",
-        'if record["Topology"]["Stamp"]["Index"] != fields["expected_index"]:',
+        'if stamp != fields["expected_index"]:',
         "if False:",
     ),
     "the supervisor finishes a removal without a hand-over": one(

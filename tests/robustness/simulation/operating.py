@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model import topology
 from pynori.cluster.model.hand_over import Delete, Survey, Terms
 from pynori.server.databases.removal import Removal
 from tests.robustness.simulation.clients import Write, body_of, numbers_of
@@ -270,22 +270,22 @@ class Operator:
         world, asked = self._world, self._leader()
         if asked is None or asked.server is None or not asked.server.state.records.has(world.db):
             return
-        known, group = asked.server.state.topology, asked.server.state.records.shared(world.db)["Topology"]
-        if database_topology.paused(group):
+        known, group = asked.server.state.topology, asked.server.state.records.topology(world.db)
+        if group.paused:
             yield "replication is paused", lambda: self._pause(asked, "value=false")
         for node_id, node in self.emptied.items():
             if tag := topology.tag_of(known, node_id):
                 path = f"/admin/cluster/node/replace?nodeTag={tag}&url={node.url}"
                 yield f"{node.name} is not replaced", partial(self._send, asked, "POST", path, None)
         for tag in topology.nodes(known):
-            if tag in topology.drained(known) or database_topology.is_drained(group, tag):
+            if tag in topology.drained(known) or group.is_drained(tag):
                 yield f"{tag} is drained", lambda tag=tag: self._undrain(asked, tag)
         for node in world.nodes:
             if node.name not in self._unconfirmed:
                 continue
             if not node.is_member:
                 yield f"{node.name} is not added again", lambda node=node: self._add_node(asked, node)
-            elif node.tag not in database_topology.instances(group):
+            elif node.tag not in group.instances:
                 add = lambda tag=node.tag: self._of_database(asked, "PUT", "node", node=tag)  # noqa: E731
                 yield f"{node.name} keeps unsent writes", add
 

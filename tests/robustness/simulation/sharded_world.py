@@ -241,7 +241,7 @@ class ShardedWorld(World):
         for node in self.nodes:
             shard_map = self._map(node)
             for group in () if shard_map is None else shard_map.groups:
-                if group.state is not State.SERVING or database_topology.moves(group.topology):
+                if group.state is not State.SERVING or group.topology.moves:
                     yield f"{group.name} on {group.members} is {group.state} or moves, as {node.name} knows it"
             for opened in () if node.server is None else node.server.databases.open_databases():
                 yield from (f"{opened.name} at {node.name} {text}" for text in _leftovers(opened))

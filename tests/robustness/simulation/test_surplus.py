@@ -23,12 +23,12 @@ class _CutOffPromotable(World):
         assert [write.node for write in self.clients.work.writes] == [newcomer.name]
 
         def topology() -> database_topology.Topology:
-            return first.server.state.records.shared(DB)["Topology"]
+            return first.server.state.records.topology(DB)
 
-        assert topology()["Promotables"] == [newcomer.tag]
+        assert topology().promotables == [newcomer.tag]
         reconnect = self.faults.separate({"b"}, {"a", "c"})
         self.network.blocked[first.name] -= 1
-        self._until("the newcomer is replaced", lambda: len(topology()["Members"]) == 2, QUIET_S)
+        self._until("the newcomer is replaced", lambda: len(topology().members) == 2, QUIET_S)
         self._go_on(self.time.now + 2)
         reconnect()
 

@@ -204,11 +204,6 @@ def test_a_plan_balances_and_then_has_nothing_to_do(count: int, factor: int, nod
     topologies = {f"db{number}": groups.new(list(nodes[:factor]), ("", ""), False) for number in range(count)}
     for move in plan_spread(topologies, nodes):
         topologies[move.database] = groups.move(topologies[move.database], move.source, move.target)
-    held = [
-        tag
-        for topology in topologies.values()
-        for tag in groups.instances(topology)
-        if tag not in groups.moves(topology)
-    ]
+    held = [tag for topology in topologies.values() for tag in topology.instances if tag not in topology.moves]
     assert len(held) == count * factor and max(map(held.count, nodes)) - min(map(held.count, nodes)) <= 1
     assert not plan_spread(topologies, nodes)

@@ -54,7 +54,7 @@ def test_a_node_that_responds_but_stores_nothing_counts_for_no_majority(tmp_path
 @pytest.mark.parametrize("own_vector", ["A:50-AAAAAAAAAAAAAAAAAAAAAA", None])
 def test_force_does_not_count_on_an_old_copy(own_vector):
     group = database_topology.new(["A", "B"], ("", ""), False)
-    paused = group | {"PausedReplication": [database_topology.ALL_NODES]}
+    paused = database_topology.with_paused(group, [database_topology.ALL_NODES])
 
     def forced(known, is_recovering):
         reports = {"A": CopyReport(vector=own_vector), "B": CopyReport(vector="", is_recovering=is_recovering)}
@@ -139,7 +139,7 @@ def test_a_retired_instance_in_memory_refuses_the_writes_of_running_requests(tmp
         await create(a, "AB")
         await a.state.decisions.suspend(True)
         await until(lambda: b.server.databases.look_up("db")[0])
-        opened, before = b.server.databases.find("db"), a.topology()
+        opened, before = b.server.databases.find("db"), a.state.records.topology("db")
         await b.state.records.change_topology("db", lambda known: database_topology.leave(known, "B", False, True))
         await until(lambda: opened.has_final_vector)
         with pytest.raises(DiskFull, match="is being removed"):
@@ -153,13 +153,13 @@ def test_a_retired_instance_in_memory_refuses_the_writes_of_running_requests(tmp
 
 
 def test_the_commands_of_all_levels_keep_the_fields_that_older_nodes_do_not_know():
-    known = json.loads(GOLDEN.read_text())["topology"]
-    assert list(database_topology.leaving(known)) == ["C"] and database_topology.silent(known) == ["B"]
+    known = database_topology.Topology(json.loads(GOLDEN.read_text())["topology"])
+    assert list(known.leaving) == ["C"] and known.silent == ["B"]
     for order in ("CA", "AB", "BC"):
         changed = database_topology.remove(database_topology.remove(known, order[0]), order[1])
-        assert (changed["Leaving"], changed["Silent"]) == (known["Leaving"], known["Silent"])
-        assert not database_topology.leaving(changed)
-    assert "Leaving" not in database_topology.hand_over(known, "C", "A", True)
+        assert (changed.stored["Leaving"], changed.silent) == (known.stored["Leaving"], known.silent)
+        assert not changed.leaving
+    assert "Leaving" not in database_topology.hand_over(known, "C", "A", True).stored
 
 
 def test_the_notes_of_level_4_are_read_as_they_were_written(tmp_path):

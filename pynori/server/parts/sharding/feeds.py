@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import sharding
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap, State
 from pynori.replication.outgoing import Destination
@@ -23,11 +24,7 @@ def feeds(shard_map: ShardMap, name: str, node: str, urls: Mapping[str, str]) ->
     if own is None:
         return []
     if own.state is State.RETIRED:
-        receivers = [
-            (shard, tag)
-            for shard in successors(shard_map, own)
-            for tag in database_topology.complete_copies(shard.topology)
-        ]
+        receivers = [(shard, tag) for shard in successors(shard_map, own) for tag in shard.topology.complete_copies]
         return [_destination(shard, tag, urls, 0) for shard, tag in receivers]
     if shard_map.resharding is None or own not in shard_map.sources or own.members[0] != node:
         return []
@@ -38,8 +35,7 @@ def feeds(shard_map: ShardMap, name: str, node: str, urls: Mapping[str, str]) ->
 
 def move_rate(record: Record, node: str) -> int:
     """Return the bytes per second that a sibling may get. Only the copy for the move of a shard has a limit."""
-    known = record["Topology"]
-    is_moving = node in known["Promotables"] and node in database_topology.moves(known).values()
+    is_moving = Topology.of_record(record).is_move_target(node)
     return balancing_of(record["Settings"]).bytes_per_second if is_moving and sharding.is_shard(record) else 0
 
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 from pynori_core.base import xxh3_64_of
 
-from pynori.cluster.model import database_topology, sharding
+from pynori.cluster.model import sharding
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import ORIGINAL, SHARD, Shard, State
 from pynori.cluster.state import ClusterState
@@ -98,7 +98,7 @@ class DatabaseShard(Part):
             self._attach(shard)
         assert self.instance is not None
         self.instance.follow(shard, record[SHARD]["Since"])
-        self.instance.is_leaving = database_topology.is_retired(shard.topology, self._state.node_tag)
+        self.instance.is_leaving = shard.topology.is_retired(self._state.node_tag)
         self._keep_tombstones(shard)
 
     def _attach(self, shard: Shard) -> None:
@@ -123,7 +123,7 @@ class DatabaseShard(Part):
 
         Another instance may take over a copy and start it from the beginning, and a retired one may return much later.
         """
-        if self._state.node_tag in shard.topology["Promotables"]:
+        if self._state.node_tag in shard.topology.promotables:
             self._database.tombstones.hold_a_while(0)  # for the watches of the instance that it replaces in a move
         shard_map = self._state.sharded.maps.get(shard.name.lower())
         others = () if shard_map is None else (group for group in shard_map.groups if not group.is_current)

@@ -301,7 +301,7 @@ class Backups(Service):
     def _is_mine(self, database: str, plan: Plan) -> bool:
         """Return whether this node should run a task: it is responsible, or stands in for a node that is away."""
         record, node = self._state.records.shared(database), self._state.node_tag
-        members = sorted(record["Topology"]["Members"])
+        members = sorted(self._state.records.topology(database).members)
         earlier_ms = self._clock.monotonic_ms() - self._settings.rotate_after_seconds * 1_000
         if len(members) > 1 and self._started_ms > earlier_ms:
             return False  # a node that has just started has yet to hear what happened without it

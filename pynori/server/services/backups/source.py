@@ -15,6 +15,7 @@ from pynori.backup.source import Moment, Origin, Source
 from pynori.cluster.commands.subscriptions import TABLE, key_of
 from pynori.cluster.consensus.store import Dump
 from pynori.cluster.model.compare_exchange import VALUES
+from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import values_id
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
@@ -31,7 +32,7 @@ def doubt_about(opened: OpenDatabase, state: ClusterState) -> str:
     """Why a backup made here and now may not be the database's latest state; "": there is no reason."""
     if state.driver.is_cut_off:
         return WITHOUT_MAJORITY
-    if state.node_tag not in opened.record["Topology"]["Members"]:
+    if state.node_tag not in Topology.of_record(opened.record).members:
         return "its node was still catching up with the other members"
     if state.gossip.clock_watch.is_ahead_by(limits.RESTORE_FUTURE_MS_MAX):
         return "the clock of its node was ahead, so backups with earlier dates may be newer"
@@ -72,7 +73,7 @@ class ServedSource(Source):
         opened, state = self._opened, self._state
         record = opened.record
         urls = state.node_urls(state.url)
-        tags = dict.fromkeys((state.node_tag, *record["Topology"]["Members"]))
+        tags = dict.fromkeys((state.node_tag, *Topology.of_record(record).members))
         return Moment(
             stack.enter_context(closing(self.snapshot())),
             self._clock.now(),

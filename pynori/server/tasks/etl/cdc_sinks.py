@@ -180,13 +180,13 @@ class CdcSink(Pipeline):
             await self._holdings.settle()
             return sys.maxsize if self._holdings.can_lose_parts else None
         state = self.site.state
-        topology = state.records.shared(self.site.database.name)["Topology"] if self._has_task() else {}
-        if not topology:
+        if not self._has_task():
             return 0
-        if len(state.records.instances(self.site.database.name)) == 1:
+        topology = state.records.topology(self.site.database.name)
+        if len(topology.instances) == 1:
             return None
         accepted = self.site.replicated()
-        others = (accepted.get(tag, 0) for tag in topology["Members"] if tag != state.node_tag)
+        others = (accepted.get(tag, 0) for tag in topology.members if tag != state.node_tag)
         return min(others, default=self.site.database.last_etag)
 
     # ---- for a verification
