@@ -7,7 +7,7 @@ from typing import Any
 
 from pynori.api.backend import Backend
 from pynori.client.backend import ServerBackend
-from pynori.cluster.model.records import all_tasks
+from pynori.cluster.model.task_definitions import all_tasks
 from pynori.errors import PynoriError
 from pynori.parts.revisions import CONFLICTS_DEFAULT, checked_rule
 
@@ -87,7 +87,7 @@ def _server_omissions(source: ServerBackend) -> list[str]:
     contents = {
         "compare-exchange values": statistics.get("CountOfCompareExchange"),
         "identities": statistics.get("CountOfIdentities"),
-        "backup, replication, ETL or CDC tasks": list(all_tasks(record)),
+        "backup, replication, ETL or CDC tasks": all_tasks(record),
         "conflict resolution": any(conflict_solver.values()),
         **{title: record.get(field) for field, title in SERVER_TITLES.items()},
     }

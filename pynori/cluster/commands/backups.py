@@ -9,8 +9,9 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model.records import Record, all_tasks
+from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import plain_name
+from pynori.cluster.model.task_definitions import all_tasks
 from pynori.errors import InvalidArgument, LimitExceeded
 
 SERVER_WIDE = "backups"  # a key of the table `cluster`
@@ -55,7 +56,7 @@ def with_server_wide(view: View, record: Record) -> Record:
     name, listed = plain_name(record["DatabaseName"]), backup_tasks(record)
     ids = {task[ORIGIN]: task["TaskId"] for task in listed if task.get(ORIGIN)}
     tasks = [task for task in listed if not task.get(ORIGIN)]
-    taken = {task["TaskId"] for task in all_tasks(record)}
+    taken = {task.id for task in all_tasks(record)}
     for shared in view.get("cluster", SERVER_WIDE) or ():
         if name.lower() not in map(str.lower, shared["ExcludedDatabases"] or ()):
             id = ids.get(shared["TaskId"]) or next(n for n in itertools.count(shared["TaskId"]) if n not in taken)

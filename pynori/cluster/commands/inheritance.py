@@ -16,8 +16,9 @@ from pynori.cluster.commands.backups import backup_tasks
 from pynori.cluster.commands.view import View
 from pynori.cluster.model import sharding
 from pynori.cluster.model.lineage import common_vector
-from pynori.cluster.model.records import Record, all_tasks
+from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import Shard, ShardMap
+from pynori.cluster.model.task_definitions import TaskDefinition, tasks_in_list
 
 STATUSES = "task_statuses"  # a table
 Progress = Mapping[str, Any]  # of one script of an ETL task: `Progress` of `server/tasks/etl/pipeline.py`
@@ -51,9 +52,9 @@ def pass_backup_statuses(view: View, old_name: str, new_name: str) -> None:
         view.put(STATUSES, new_name.lower(), {**(view.get(STATUSES, new_name.lower()) or {}), **passed})
 
 
-def etl_tasks_of(record: Record, list_names: Sequence[str] = _ETL_LISTS) -> list[Mapping[str, Any]]:
+def etl_tasks_of(record: Record, list_names: Sequence[str] = _ETL_LISTS) -> list[TaskDefinition]:
     """Return the outgoing ETL tasks of a record, or the tasks in some other lists."""
-    return list(all_tasks({name: record.get(name) for name in list_names}))
+    return [task for name in list_names for task in tasks_in_list(record.get(name))]
 
 
 def copy_subscriptions(view: View, source_name: str, target_name: str) -> None:

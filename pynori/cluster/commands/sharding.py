@@ -12,7 +12,6 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.commands import backups, databases, inheritance, instance_files, levels
 from pynori.cluster.commands.levels import Feature
-from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, sharding
 from pynori.cluster.model.database_topology import Topology
@@ -236,8 +235,8 @@ def _hand_down(view: View, shard_map: ShardMap, instance_ids: Mapping[str, list[
     sources = [_extend_lineage(view, source, instance_ids[source.name], index) for source in shard_map.sources]
     by_number = {source.number: source for source in sources}
     record = view.record(sources[0].name)
-    task_ids = [str(status_id(task)) for task in inheritance.etl_tasks_of(record)]
-    sink_ids = [str(status_id(task)) for task in inheritance.etl_tasks_of(record, ["CdcSinks"])]
+    task_ids = [str(task.status_id) for task in inheritance.etl_tasks_of(record)]
+    sink_ids = [str(task.status_id) for task in inheritance.etl_tasks_of(record, ["CdcSinks"])]
     for target in shard_map.targets:
         parents = [by_number[source.number] for source in shard_map.shards_with(target.buckets)]
         _extend_lineage(view, target, [id for parent in parents for id in parent.lineage], index)

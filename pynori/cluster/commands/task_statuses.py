@@ -7,17 +7,18 @@ from typing import Any
 
 from pynori.cluster.commands import inheritance
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.model.records import all_tasks, group_id
+from pynori.cluster.model.records import group_id
 from pynori.cluster.model.sharding import State, state_of
+from pynori.cluster.model.task_definitions import FIRST_ID as FIRST_ID
+from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
 
 STATUSES = inheritance.STATUSES  # a table
 ONE_TIME = 0  # in the place of a task's id: the last backup by hand
-FIRST_ID = "FirstTaskId"  # of an ETL task, which gets a new id with each update and keeps its status
 
 
-def status_id(task: Mapping[str, Any]) -> Any:
+def status_id(task: Mapping[str, Any]) -> int:
     """The id under which a task has its status."""
-    return task.get(FIRST_ID) or task["TaskId"]
+    return TaskDefinition(task).status_id
 
 
 def put(view: View, fields: Fields, index: int) -> None:
@@ -25,8 +26,9 @@ def put(view: View, fields: Fields, index: int) -> None:
     key = fields["name"].lower()
     record = view.get("records", key)
     if record is not None and group_id(record) == fields["group"]:
-        if state_of(record) is State.RETIRED and fields["task"] in map(status_id, inheritance.etl_tasks_of(record)):
+        etl_ids = (task.status_id for task in inheritance.etl_tasks_of(record))
+        if state_of(record) is State.RETIRED and fields["task"] in etl_ids:
             inheritance.follow_late_batch(view, record, str(fields["task"]), fields["status"])
-        ids = {str(ONE_TIME), *(str(status_id(task)) for task in all_tasks(record))}
+        ids = {str(ONE_TIME), *(str(task.status_id) for task in all_tasks(record))}
         statuses = {**(view.get(STATUSES, key) or {}), str(fields["task"]): fields["status"]}
         view.put(STATUSES, key, {id: status for id, status in statuses.items() if id in ids})

@@ -7,7 +7,7 @@ is completed once when it enters the state, and again when it is read, for field
 from __future__ import annotations
 
 import copy
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from pynori import limits
@@ -155,17 +155,6 @@ def group_id(record: Mapping[str, Any]) -> str:
 def values_id(record: Mapping[str, Any]) -> str:
     """Return the id under which a database has its compare-exchange values. The shards of a database share it."""
     return str(record[sharding.SHARDED_DATABASE]["Id"]) if sharding.is_shard(record) else group_id(record)
-
-
-def all_tasks(record: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """The definitions of all ongoing tasks of a record: the objects in its lists that have a TaskId.
-
-    No type is named here, so nodes of different versions assign the same tasks, whichever types they can run.
-    """
-    for value in record.values():
-        for each in value if isinstance(value, list) else ():
-            if isinstance(each, Mapping) and isinstance(each.get("TaskId"), int):
-                yield each
 
 
 def find_name(table: Mapping[str, Any], name: str) -> str | None:

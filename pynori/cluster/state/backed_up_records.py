@@ -10,8 +10,9 @@ import msgspec
 
 from pynori.cluster.commands import subscriptions
 from pynori.cluster.commands.backups import LIST_NAME, ORIGIN, backup_tasks
-from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record, all_tasks
+from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record
 from pynori.cluster.model.sharding import is_shard, plain_name, without_sharding
+from pynori.cluster.model.task_definitions import all_tasks, disable
 
 _OF_CLUSTER = (
     "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
@@ -52,9 +53,9 @@ def fill_reservation(
     record[RESTORED_AT] = raft_index
     del record[RESTORING_ON]
     for task in all_tasks(record):
-        if (paused is None or task["TaskId"] in paused) and isinstance(task, dict):
-            task["Disabled"] = True
-    for task in backup_tasks(record):
-        task.update(stamp)
-    ids = itertools.count(max((task["TaskId"] for task in all_tasks(record)), default=0) + 1)
+        if paused is None or task.id in paused:
+            disable(task)
+    for backup in backup_tasks(record):
+        backup.update(stamp)
+    ids = itertools.count(max((task.id for task in all_tasks(record)), default=0) + 1)
     record[LIST_NAME] += [task | {"TaskId": next(ids)} for task in server_wide]

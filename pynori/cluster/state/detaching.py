@@ -9,6 +9,7 @@ from pynori.cluster.commands import backups, cdc_slots
 from pynori.cluster.commands.view import View
 from pynori.cluster.consensus.store import SMALL_TABLES, Store
 from pynori.cluster.model import keyvalue, records, topology
+from pynori.cluster.model.task_definitions import all_tasks, disable
 from pynori.cluster.state.reforming import Reformation
 from pynori.runtime.system.rand import Rand, guid
 
@@ -27,10 +28,10 @@ def plan_detachment(store: Store, plan: Reformation, rand: Rand) -> list[str]:
     disabled = _disable_server_wide_tasks(view)
     for key in sorted(view.keys("records")):
         record = records.complete(view.record(key))
-        for task in records.all_tasks(record):
-            if isinstance(task, dict) and not task.get("Disabled"):
-                task["Disabled"] = True
-                disabled.append(f"{record['DatabaseName']}/{task.get('Name') or task['TaskId']}")
+        for task in all_tasks(record):
+            if not task.is_disabled:
+                disable(task)
+                disabled.append(f"{record['DatabaseName']}/{task.name or task.id}")
         view.put_record(record, plan.round.applied)
     plan.round.changes = view.changes
     plan.round.node = {**loaded.node, "topology_id": topology_id, "server_id": guid(rand)}

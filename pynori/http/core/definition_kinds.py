@@ -12,10 +12,11 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from pynori.cluster.commands import backups, certificates, subscriptions
-from pynori.cluster.commands.task_statuses import FIRST_ID, status_id
+from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.consensus.preconditions import Row
 from pynori.cluster.model.keyvalue import SCHEDULES
-from pynori.cluster.model.records import all_tasks, find_name
+from pynori.cluster.model.records import find_name
+from pynori.cluster.model.task_definitions import all_tasks
 from pynori.cluster.state import ClusterState
 from pynori.http.core.access import Permission
 from pynori.indexes.tables import with_stated_rule
@@ -97,9 +98,9 @@ def _server_entry(key: str, state: ClusterState, database: str, name: str) -> St
 def _task(state: ClusterState, database: str, name: str) -> Stored:
     """Find a task by its id. An ETL task gets a new id at each change, and is also found by its first one."""
     for task in all_tasks(state.records.shared(database)):
-        if name in (str(task["TaskId"]), str(status_id(task))):
-            definition = {field: value for field, value in task.items() if field not in (*STEERING, FIRST_ID)}
-            return Stored(definition, lasting_name=str(status_id(task)))
+        if name in (str(task.id), str(task.status_id)):
+            definition = {field: value for field, value in task.stored.items() if field not in (*STEERING, FIRST_ID)}
+            return Stored(definition, lasting_name=str(task.status_id))
     return Stored(None)
 
 

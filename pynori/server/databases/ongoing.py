@@ -13,17 +13,17 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import backups, task_statuses
+from pynori.cluster.commands import backups
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
+from pynori.cluster.model.task_definitions import all_tasks
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.backups import definition, status
 from pynori.server.tasks.etl import kinds as etl
-from pynori.server.tasks.responsible import all_tasks
 from pynori.server.tasks.sharding import check_sharded_task
 
 # By the type that a connection string states, the field of the record that holds those of the type.
@@ -179,7 +179,7 @@ def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: 
     elif kind.count_limit and len(tasks_of(record, kind)) >= (count_max := getattr(limits, kind.count_limit)):
         raise LimitExceeded(f"{kind.count_limit}: the database has {count_max} {kind.title.lower()} tasks")
     else:
-        taken = {id for each in all_tasks(record) for id in (each["TaskId"], task_statuses.status_id(each))}
+        taken = {id for other in all_tasks(record) for id in (other.id, other.status_id)}
         id = next(number for number in itertools.count(first_id) if number not in taken)
     others = [each for each in tasks_of(record, kind) if each["TaskId"] != id]
     record[kind.list_name] = [*others, {**task, "TaskId": id}]
@@ -197,7 +197,7 @@ def checked_tasks(given: Mapping[str, Any]) -> dict[str, Any]:
         lists[kind.list_name] = [
             _brought(kind, definition_json) for definition_json in tasks if not definition_json.get(backups.ORIGIN)
         ]
-    taken = {definition_json["TaskId"] for definition_json in all_tasks({**given, **lists})}
+    taken = {task.id for task in all_tasks({**given, **lists})}
     free = (number for number in itertools.count(1) if number not in taken)
     for task in itertools.chain.from_iterable(lists.values()):
         task["TaskId"] = task["TaskId"] or next(free)

@@ -9,14 +9,12 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.model.compare_exchange import GUARD_PREFIX, guard_index
 from pynori.cluster.model.database_topology import Topology
-from pynori.cluster.model.records import all_tasks
 from pynori.cluster.model.sharding import Shard, State, is_shard, state_of
+from pynori.cluster.model.task_definitions import all_tasks, tasks_in_list
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, StoredDocument
 from pynori.parts.runner import Host, Task
 from pynori.runtime.time.clock import Clock
-
-__all__ = ["ClusterHost", "all_tasks", "responsible_node"]
 
 
 def runs_tasks(record: Mapping[str, Any]) -> bool:
@@ -26,7 +24,7 @@ def runs_tasks(record: Mapping[str, Any]) -> bool:
 
 def cdc_sink_ids(record: Mapping[str, Any]) -> set[int]:
     """Return the ids of the tasks that only the first shard of a sharded database runs."""
-    return {task["TaskId"] for task in all_tasks({"CdcSinks": record.get("CdcSinks")})}
+    return {task.id for task in tasks_in_list(record.get("CdcSinks"))}
 
 
 def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
@@ -38,12 +36,13 @@ def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
     """
     topology = Topology.of_record(record)
     members = sorted(topology.members)
-    mentors = {task["TaskId"]: task.get("MentorNode") or "" for task in all_tasks(record)}
+    tasks = all_tasks(record)
+    mentors = {task.id: task.mentor for task in tasks}
     if not members or task_id not in mentors or not runs_tasks(record):
         return ""
     if is_shard(record) and not Shard.of(record).is_first and task_id in cdc_sink_ids(record):
         return ""
-    is_pinned = any(task["TaskId"] == task_id and task.get("PinToMentorNode") for task in all_tasks(record))
+    is_pinned = any(task.id == task_id and task.is_pinned for task in tasks)
     mentor = mentors[task_id]
     if is_pinned and mentor in topology.instances and not topology.is_retired(mentor):
         return mentor

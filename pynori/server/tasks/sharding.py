@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from pynori.cluster.model.records import all_tasks
+from pynori.cluster.model.task_definitions import tasks_in_list
 from pynori.errors import NotSupportedInSharding
 from pynori.etl.definitions import Definition, Transform
 
 
 def task_refusals(record: Mapping[str, Any]) -> list[str]:
     """Return why a sharded database cannot have the tasks of a record."""
-    tasks = [(name, task) for name in _REFUSALS for task in all_tasks({name: record.get(name)})]
+    tasks = [(name, task.stored) for name in _REFUSALS for task in tasks_in_list(record.get(name))]
     return [reason for list_name, task in tasks for reason in _refusals(list_name, task)]
 
 

@@ -18,8 +18,9 @@ import msgspec
 from pynori.backup import names
 from pynori.backup.source import Origin
 from pynori.cluster.commands.backups import ORIGIN, backup_tasks
-from pynori.cluster.model.records import Record, all_tasks
+from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import plain_name
+from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
 from pynori.errors import DatabaseDoesNotExist, PynoriError
 from pynori.replication.inquiry import inquire
 from pynori.runtime.net.address import Address, without_users
@@ -101,16 +102,17 @@ class Original:
     def _database_here_with(self, task: Mapping[str, Any]) -> str | None:
         """Return the name of a database of this cluster that has this task: the original, or a copy that runs it."""
         state = self._server.state
+        restored = TaskDefinition(task)
         for key in state.tables["records"]:
             if plain_name(key) == self._copy.lower():
                 continue
             record, is_original = state.records.shared(key), plain_name(key) == self._name.lower()
             for other in all_tasks(record):
-                is_twin = (other["TaskId"], other.get("Name")) == (task["TaskId"], task["Name"])
+                is_twin = (other.id, other.name) == (restored.id, restored.name)
                 if (
-                    (is_twin or _same_destination(other, task))
+                    (is_twin or _same_destination(other.stored, task))
                     if is_original
-                    else is_twin and not other.get("Disabled")
+                    else is_twin and not other.is_disabled
                 ):
                     return plain_name(record["DatabaseName"])
         return None

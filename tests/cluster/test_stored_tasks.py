@@ -1,0 +1,37 @@
+"""Tests how the common fields of ongoing tasks are read from records of any age."""
+
+from __future__ import annotations
+
+import pytest
+
+from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks, disable
+from pynori.server.tasks.responsible import responsible_node
+
+
+def test_each_common_field_is_read() -> None:
+    stored = {"TaskId": 9, "FirstTaskId": 4, "Name": "n", "Disabled": True, "MentorNode": "B", "PinToMentorNode": True}
+    task = TaskDefinition(stored)
+    assert (task.id, task.status_id, task.name, task.mentor) == (9, 4, "n", "B")
+    assert task.is_disabled and task.is_pinned
+
+
+def test_only_objects_with_an_integer_id_are_tasks_in_whichever_list() -> None:
+    record = {
+        "PeriodicBackups": [None, "text", [], {}, {"TaskId": "1"}, {"TaskId": None}, {"TaskId": 2}],
+        "RavenEtls": None,
+        "SqlEtls": {"TaskId": 3},
+        "FutureTasks": [{"TaskId": 4}],
+    }
+    assert [(task.id, task.status_id) for task in all_tasks(record)] == [(2, 2), (4, 4)]
+
+
+@pytest.mark.parametrize("odd", [None, "", 0, 5, True, [], ["B"], {"a": 1}])
+def test_a_task_with_odd_fields_is_assigned_like_one_without_a_mentor(odd: object) -> None:
+    task = {"TaskId": 1} | dict.fromkeys(("Name", "Disabled", "MentorNode", "PinToMentorNode", "FirstTaskId"), odd)
+    assert responsible_node({"Topology": {"Members": ["B", "A"]}, "QueueEtls": [task]}, 1) == "A"
+
+
+def test_disabling_keeps_unknown_fields_and_their_order() -> None:
+    stored = {"Future": 1, "Disabled": None, "TaskId": 1}
+    disable(TaskDefinition(stored))
+    assert list(stored.items()) == [("Future", 1), ("Disabled", True), ("TaskId", 1)]
