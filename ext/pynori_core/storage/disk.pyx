@@ -215,7 +215,7 @@ cdef int disk_read_cached(DiskFile* file, void* buffer, size_t size, uint64_t of
 
 
 cdef int file_write(DiskFile* file, iovec* vectors, int count, uint64_t offset) noexcept nogil:
-    if watch_of(file).kind == WATCH_PAGES:
+    if watch_of(file).kind in (WATCH_DATA, WATCH_SEALS):
         return write_pages(watch_of(file), vectors, count, offset)
     if watch_of(file).kind == WATCH_JOURNAL:
         return write_journal(watch_of(file), vectors, count, offset)
@@ -403,8 +403,10 @@ cdef int real_open(Disk* disk, const char* name, int flags, DiskFile** file) noe
     watch_of(file[0]).descriptor = descriptor
     if is_journal_name(name):
         watch_of(file[0]).kind = WATCH_JOURNAL
-    elif strcmp(name, DATA_NAME) == 0 or strcmp(name, SEALS_NAME) == 0:
-        watch_pages(watch_of(file[0]))
+    elif strcmp(name, DATA_NAME) == 0:
+        watch_pages(watch_of(file[0]), WATCH_DATA)
+    elif strcmp(name, SEALS_NAME) == 0:
+        watch_pages(watch_of(file[0]), WATCH_SEALS)
     return 0
 
 

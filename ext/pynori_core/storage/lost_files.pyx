@@ -173,6 +173,13 @@ cdef int confirm_journal(Env* env, JournalFile* entry, ErrorDetail* error) noexc
     return OK if state == FILE_IN_PLACE else report_loss(entry.file.name, ENOLINK, error)
 
 
+cdef int confirm_pages_read(Env* env, ErrorDetail* error) noexcept nogil:
+    """Return OK unless a transaction may have read an older copy. Its record would bring those pages into a recovery."""
+    if has_named_files(env) and is_overwritten(watch_of(env.pager.file)):
+        return report_loss(DATA_NAME, EIDRM, error)
+    return OK
+
+
 cdef int confirm_files(Env* env, ErrorDetail* error) noexcept nogil:
     """Return OK if a recovery would find every record that was appended. Otherwise the environment must be poisoned."""
     cdef Seals* seals = <Seals*>env.pager.seals

@@ -4,6 +4,9 @@ Such a file keeps its inode, and often its size. But an older copy lacks what wa
 remembers the first bytes of a recent write as a *sample*, and reads them back. A sample is given up only after it was
 found in place, so no later write can hide the loss.
 
+The last write to the data file may lie behind the end of an older copy, or behind the place that a slow copy has
+reached. So every write also raises a *write count* in the first page, which a copy replaces before any other page.
+
 The data file and the seals are read from the cache, which costs a microsecond. They are checked at every commit and
 before every write. A journal is read from the disk, so its checks are spaced out to take a small share of the time.
 Until the next check, the commits that it has lost are in memory, where the last checkpoint finds them. A check reads
@@ -26,12 +29,14 @@ cdef extern from * nogil:
 
 cdef enum:
     SAMPLE_BYTES = 128             # Pages, file headers, seals and records have a hash or a sequence number in these.
+    WRITE_COUNT_OFFSET = 4096      # in the data file: the sector after the first header
     JOURNAL_CHECK_SPACING = 64     # The pause between two checks of a journal, in durations of its quickest read.
     JOURNAL_CHECK_PAUSE_US_MAX = 100000
 
 cdef enum WatchKind:
     WATCH_NONE
-    WATCH_PAGES                    # the data file or the seals, which several threads write
+    WATCH_DATA                     # several threads write the data file
+    WATCH_SEALS                    # and the seals
     WATCH_JOURNAL                  # which only the journal step writes and checks
 
 cdef struct Sample:
@@ -43,7 +48,8 @@ cdef struct Watch:
     WatchKind kind
     int descriptor                 # of the file, which owns it
     uint64_t is_overwritten        # atomic; it is never cleared
-    Mutex mutex                    # of WATCH_PAGES: held from the check before a write until its sample is taken
+    Mutex mutex                    # of data and seals: held from the check before a write until its sample is taken
+    uint64_t write_count           # of the data file; atomic, and set after the file has it
     Sample expected                # what the next check reads
     Sample latest                  # of the last write; it takes the place of `expected` after a check
     Sample previous                # of a journal: of the write before the last one
@@ -77,12 +83,34 @@ cdef Sample sample_of_write(const iovec* vectors, int count, uint64_t offset) no
     return sample
 
 
-cdef void watch_pages(Watch* watch) noexcept nogil:
+cdef void watch_pages(Watch* watch, WatchKind kind) noexcept nogil:
     """Begin to watch the data file or the seals. Until the first write, the start of the file is the sample."""
-    watch.kind = WATCH_PAGES
+    watch.kind = kind
     mutex_init(&watch.mutex)
     read_sample(watch, 0, &watch.latest)
     watch.expected = watch.latest
+    if kind == WATCH_DATA:
+        read_descriptor(watch.descriptor, &watch.write_count, sizeof(uint64_t), WRITE_COUNT_OFFSET)
+
+
+cdef bint has_write_count(Watch* watch) noexcept nogil:
+    """Whether the data file has the count of its last write. A write at the same time may make this False."""
+    cdef uint64_t expected = atomic_load64(&watch.write_count)
+    cdef uint64_t present = 0
+    cdef int result = read_descriptor(watch.descriptor, &present, sizeof(present), WRITE_COUNT_OFFSET)
+    return present == expected or result not in (0, ENODATA)
+
+
+cdef int raise_write_count(Watch* watch) noexcept nogil:
+    cdef uint64_t raised = watch.write_count + 1
+    cdef iovec vector
+    cdef int result
+    vector.iov_base = &raised
+    vector.iov_len = sizeof(raised)
+    result = write_descriptor(watch.descriptor, &vector, 1, WRITE_COUNT_OFFSET)
+    if result == 0:
+        atomic_store64(&watch.write_count, raised)
+    return result
 
 
 cdef void check_sample(Watch* watch, Sample* sample) noexcept nogil:
@@ -101,12 +129,23 @@ cdef void check_sample(Watch* watch, Sample* sample) noexcept nogil:
         atomic_store64(&watch.is_overwritten, 1)
 
 
+cdef void check_pages(Watch* watch) noexcept nogil:
+    """Check the data file or the seals. The mutex is held."""
+    if watch.kind == WATCH_DATA and not has_write_count(watch):
+        atomic_store64(&watch.is_overwritten, 1)
+    check_sample(watch, &watch.expected)
+
+
 cdef int write_pages(Watch* watch, iovec* vectors, int count, uint64_t offset) noexcept nogil:
     """Write to the data file or the seals. Return EIDRM, and write nothing, if the file was overwritten."""
-    cdef int result = EIDRM
+    cdef int result = 0
     mutex_lock(&watch.mutex)
-    check_sample(watch, &watch.expected)
-    if not atomic_load64(&watch.is_overwritten):
+    check_pages(watch)
+    if atomic_load64(&watch.is_overwritten):
+        result = EIDRM
+    elif watch.kind == WATCH_DATA:
+        result = raise_write_count(watch)
+    if result == 0:
         watch.latest = sample_of_write(vectors, count, offset)
         result = write_descriptor(watch.descriptor, vectors, count, offset)
         watch.latest.is_taken &= result == 0
@@ -144,10 +183,14 @@ cdef void check_journal_if_due(Watch* watch) noexcept nogil:
 
 
 cdef bint is_overwritten(Watch* watch) noexcept nogil:
-    """Check a watched file, for the journal step. It does not wait for a write, which has made its own check."""
+    """Check a watched file, for the journal step. It waits for a write only if the write count is not as expected."""
     if watch.kind == WATCH_JOURNAL:
         check_journal_if_due(watch)
-    elif watch.kind == WATCH_PAGES and mutex_try(&watch.mutex):
-        check_sample(watch, &watch.expected)
+    elif watch.kind != WATCH_NONE and mutex_try(&watch.mutex):
+        check_pages(watch)
+        mutex_unlock(&watch.mutex)
+    elif watch.kind == WATCH_DATA and not has_write_count(watch):
+        mutex_lock(&watch.mutex)
+        check_pages(watch)
         mutex_unlock(&watch.mutex)
     return atomic_load64(&watch.is_overwritten) != 0

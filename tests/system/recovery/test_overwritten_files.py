@@ -22,6 +22,7 @@ from tests.waiting import until, wait_until
 
 LOSS = "were deleted, truncated or replaced"
 JOURNAL_CHECK_PAUSE_S_MAX = 0.1
+PAGE_BYTES = 8192
 
 
 def read_files(files: list[Path]) -> dict[Path, bytes]:
@@ -78,6 +79,37 @@ def test_an_overwritten_data_file_takes_no_write_and_gives_no_wrong_result(tmp_p
         with pytest.raises(StorageFailed, match=LOSS):
             db.get("overwritten")
         assert check_open_files(tmp_path) == [(str(tmp_path / "db"), 0, True)]
+
+
+@pytest.mark.parametrize("change", [change_by_checkpoint, change_by_large_commit])
+def test_a_copy_that_has_replaced_only_the_first_page_is_noticed(tmp_path, change):
+    """So is one that is still running, or that ends before the last write."""
+    data_file = tmp_path / "db/data.pynori"
+    with pynori.open(tmp_path / "db") as db:
+        db.put("early", {}, collection="Notes")
+        db.checkpoint()
+        first_page = data_file.read_bytes()[:PAGE_BYTES]
+        change(db)
+        with data_file.open("r+b") as opened:
+            opened.write(first_page)
+        with pytest.raises(StorageFailed, match=LOSS):
+            db.put("refused", {}, collection="Notes")
+
+
+def test_a_refused_write_brings_no_page_of_the_older_copy_into_the_journal(tmp_path):
+    folder = tmp_path / "db"
+    with pynori.open(folder) as db:
+        db.put("changed", {"version": 1}, collection="Notes")
+        db.checkpoint()
+        older = read_files([folder / "data.pynori"])
+        db.put("changed", {"version": 2}, collection="Notes")
+        db.checkpoint()
+        overwrite(older)
+        with pytest.raises(StorageFailed, match=f"is not written.*{LOSS}"):
+            db.put("refused-write", {}, collection="Notes")
+        assert not any(b"refused-write" in content for content in read_files(journals(folder)).values())
+    with pynori.open(folder) as db:
+        assert [(document.id, document["version"]) for document in db.scan()] == [("changed", 2)]
 
 
 def test_a_copy_from_an_earlier_run_is_noticed_before_the_first_checkpoint(tmp_path):
