@@ -11,7 +11,7 @@ from pynori_core.storage import check_open_files
 
 import pynori
 from pynori import limits
-from pynori.errors import StorageFailed
+from pynori.errors import StorageFailed, WritesStopped
 from pynori.server.services import file_watch
 from tests.backup.test_tasks import ask
 from tests.system.keyvalue import in_process
@@ -74,7 +74,7 @@ def test_an_overwritten_data_file_takes_no_write_and_gives_no_wrong_result(tmp_p
         older = read_files([tmp_path / "db/data.pynori"])
         change(db)
         overwrite(older)
-        with pytest.raises(StorageFailed, match=LOSS):
+        with pytest.raises(WritesStopped, match=LOSS):
             db.put("refused", {}, collection="Notes")
         with pytest.raises(StorageFailed, match=LOSS):
             db.get("overwritten")
@@ -92,7 +92,7 @@ def test_a_copy_that_has_replaced_only_the_first_page_is_noticed(tmp_path, chang
         change(db)
         with data_file.open("r+b") as opened:
             opened.write(first_page)
-        with pytest.raises(StorageFailed, match=LOSS):
+        with pytest.raises(WritesStopped, match=LOSS):
             db.put("refused", {}, collection="Notes")
 
 
@@ -105,7 +105,7 @@ def test_a_refused_write_brings_no_page_of_the_older_copy_into_the_journal(tmp_p
         db.put("changed", {"version": 2}, collection="Notes")
         db.checkpoint()
         overwrite(older)
-        with pytest.raises(StorageFailed, match=f"is not written.*{LOSS}"):
+        with pytest.raises(WritesStopped, match=f"is not written.*{LOSS}"):
             db.put("refused-write", {}, collection="Notes")
         assert not any(b"refused-write" in content for content in read_files(journals(folder)).values())
     with pynori.open(folder) as db:
@@ -120,7 +120,7 @@ def test_a_copy_from_an_earlier_run_is_noticed_before_the_first_checkpoint(tmp_p
         db.put("overwritten", {}, collection="Notes")
     with pynori.open(tmp_path / "db") as db:
         overwrite(older)
-        with pytest.raises(StorageFailed, match=LOSS):
+        with pytest.raises(WritesStopped, match=LOSS):
             db.put("refused", {}, collection="Notes")
 
 
@@ -134,7 +134,7 @@ def test_a_checkpoint_does_not_hide_that_the_data_file_was_overwritten(tmp_path)
         overwritten = data_file.read_bytes()
         with pytest.raises(StorageFailed, match=LOSS):
             db.checkpoint()
-        with pytest.raises(StorageFailed, match=LOSS):
+        with pytest.raises(WritesStopped, match=LOSS):
             db.put("refused", {}, collection="Notes")
     assert data_file.read_bytes() == overwritten
 
