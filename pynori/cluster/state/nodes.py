@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any, Protocol
 
 from pynori import limits
@@ -19,7 +20,7 @@ from pynori.cluster.model.hand_over import Terms, note_departures
 from pynori.cluster.model.records import has_schemas
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.state import ClusterState, identity
-from pynori.cluster.state.questions import answer_with, ask_node, lacks_operation
+from pynori.cluster.state.questions import ask_node, lacks_operation, serve_question
 from pynori.cluster.state.roll_call import RollCall
 from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError
 from pynori.runtime.net.address import is_secure
@@ -32,7 +33,7 @@ SEED_OPERATION = "seed"  # see `server/services/seeds.py`
 # Takes a node out of the groups of databases: `Removal.vacate` of the server.
 Vacate = Callable[[str, Terms, frozenset[str], bool], Awaitable[dict[str, str]]]
 
-__all__ = ["OPERATION", "SEED_OPERATION", "Introductions", "Nodes", "answer_with", "ask_node"]
+__all__ = ["OPERATION", "SEED_OPERATION", "Introductions", "Nodes", "ask_node"]
 
 
 class Introductions(Protocol):
@@ -372,19 +373,13 @@ class Nodes:
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Another cluster invites this node."""
-        channel = Channel(lambda kind, payload: None, lambda reason: None)
-        self._tasks.start("joining a cluster", self._join(channel, hello))
-        return channel
+        return serve_question(partial(self._join, hello), self._tasks, "joining a cluster", error_field="error")
 
-    async def _join(self, channel: Channel, hello: dict[str, Any]) -> None:
-        answer: dict[str, Any]
-        try:
-            tag = topology.check_tag(str(hello.get("tag")))
-            answer = {"id": await self._state.begin_anew(str(hello.get("topology")), tag)}
-            if self.introductions is not None:
-                fingerprints = [str(each) for each in hello.get("certificates", ())]
-                answer["certificate"] = await self.introductions.meet_cluster(fingerprints)
-            log.info("cluster", f"this node joins the cluster of node {hello.get('from')} as node {tag}")
-        except PynoriError as error:
-            answer = {"error": error.message}
-        answer_with(channel, answer)
+    async def _join(self, hello: dict[str, Any]) -> dict[str, Any]:
+        tag = topology.check_tag(str(hello.get("tag")))
+        response: dict[str, Any] = {"id": await self._state.begin_anew(str(hello.get("topology")), tag)}
+        if self.introductions is not None:
+            fingerprints = [str(each) for each in hello.get("certificates", ())]
+            response["certificate"] = await self.introductions.meet_cluster(fingerprints)
+        log.info("cluster", f"this node joins the cluster of node {hello.get('from')} as node {tag}")
+        return response

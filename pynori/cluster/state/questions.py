@@ -12,6 +12,7 @@ from pynori import limits
 from pynori.errors import OperationFailed, PynoriError, RequestTimeout
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.scheduling.tasks import Tasks
 
 _ANSWER = 1  # the kind of the response's frame, which is JSON
 _TRIES = 3  # of a question to a node that is connected
@@ -50,9 +51,29 @@ async def ask_while_connected(ask: Callable[[], Awaitable[T | None]], is_away: C
     return None
 
 
-def answer_with(channel: Channel, answer: dict[str, Any]) -> None:
-    """The other end of `ask_node`."""
-    channel.send(_ANSWER, msgspec.json.encode(answer))
+def serve_question(
+    handler: Callable[[], Awaitable[dict[str, Any]]], tasks: Tasks, title: str, *, error_field: str | None = None
+) -> Channel:
+    """Return the other end of `ask_node`: a channel that, once it is open, sends the handler's result.
+
+    The handler runs in `tasks`, under this title. If it raises a PynoriError, the response has the message in
+    `error_field`, whose spelling is a part of the operation's protocol. Without that field the error is only logged.
+    """
+
+    async def respond() -> None:
+        try:
+            response = await handler()
+        except PynoriError as error:
+            if error_field is None:
+                raise
+            response = {error_field: error.message}
+        channel.send(_ANSWER, msgspec.json.encode(response))
+
+    def opened() -> None:
+        tasks.start(title, respond())
+
+    channel = Channel(lambda kind, payload: None, lambda reason: None, opened)
+    return channel
 
 
 def lacks_operation(error: PynoriError) -> bool:

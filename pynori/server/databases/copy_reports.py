@@ -12,7 +12,7 @@ from pynori import limits
 from pynori.cluster.model import topology
 from pynori.cluster.model.hand_over import CopyReport, Survey
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.questions import answer_with, ask_node, ask_while_connected, lacks_operation
+from pynori.cluster.state.questions import ask_node, ask_while_connected, lacks_operation, serve_question
 from pynori.errors import PynoriError
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
@@ -84,15 +84,11 @@ class CopyReports:
         """Open the channel on which another node asks. Raises: Forbidden when it is of another cluster."""
         self._state.driver.transport.check(hello)
 
-        async def respond() -> None:
+        async def respond() -> dict[str, Any]:
             report = await self._report(str(hello.get("database")).lower(), str(hello.get("group")))
-            answer_with(channel, msgspec.to_builtins(report))
+            return dict(msgspec.to_builtins(report))
 
-        def opened() -> None:
-            self._tasks.start("report of an instance", respond())
-
-        channel = Channel(lambda kind, payload: None, lambda reason: None, opened)
-        return channel
+        return serve_question(respond, self._tasks, "report of an instance")
 
     async def _report(self, key: str, group: str) -> CopyReport:
         records, databases = self._state.records, self._databases

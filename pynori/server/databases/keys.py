@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,7 +19,7 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, check_name
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.nodes import answer_with, ask_node
+from pynori.cluster.state.questions import ask_node, serve_question
 from pynori.errors import AlreadyExists, InvalidArgument, PynoriError, Unavailable, WrongKey, with_our_errors
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
@@ -93,24 +94,15 @@ class DatabaseKeys:
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Another node asks about a key, brings one, or has it sent to others."""
-        channel = Channel(lambda kind, payload: None, lambda reason: None)
-
-        async def answer() -> None:
-            answer_with(channel, await self._answer(hello))
-
-        self._tasks.start("a request for a key", answer())
-        return channel
+        return serve_question(partial(self._answer, hello), self._tasks, "a request for a key", error_field="error")
 
     async def _answer(self, hello: dict[str, Any]) -> dict[str, Any]:
         name = str(hello.get("database"))
-        try:
-            if "key" in hello:
-                await self.put(name, Key(hello["key"]), hello.get("overwrite") is True)
-            elif "send_to" in hello and (key := self.ring().get(name)) is not None:
-                await self.distribute(name, key, [str(tag) for tag in hello["send_to"]])
-            return {"check": check_value(self.ring().get(name))}
-        except PynoriError as error:
-            return {"error": error.message}
+        if "key" in hello:
+            await self.put(name, Key(hello["key"]), hello.get("overwrite") is True)
+        elif "send_to" in hello and (key := self.ring().get(name)) is not None:
+            await self.distribute(name, key, [str(tag) for tag in hello["send_to"]])
+        return {"check": check_value(self.ring().get(name))}
 
     # ------------------------------------------------------------ the cluster
 

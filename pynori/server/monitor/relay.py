@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from pynori import limits
 from pynori.cluster.model import topology
-from pynori.cluster.state.nodes import answer_with, ask_node
+from pynori.cluster.state.questions import ask_node, serve_question
 from pynori.errors import InvalidArgument, NodesNotReachable, PynoriError
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
@@ -98,15 +99,5 @@ class Relay:
             raise InvalidArgument(f"the question of another node is invalid: {error}") from None
         if question.report not in REPORTS:
             raise InvalidArgument(f"this version has no report '{question.report[:40]}'")
-
-        async def respond() -> None:
-            try:
-                answer_with(channel, await report(self._monitor, question))
-            except PynoriError as error:
-                answer_with(channel, {"Error": error.message})
-
-        def opened() -> None:
-            self._tasks.start("report for another node", respond())
-
-        channel = Channel(lambda kind, payload: None, lambda reason: None, opened)
-        return channel
+        handler = partial(report, self._monitor, question)
+        return serve_question(handler, self._tasks, "report for another node", error_field="Error")

@@ -13,7 +13,7 @@ from pynori.cluster.recovery.folder_marks import Origin
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.identity import identify
 from pynori.cluster.state.nodes import SEED_OPERATION
-from pynori.cluster.state.questions import answer_with, ask_node, ask_while_connected
+from pynori.cluster.state.questions import ask_node, ask_while_connected, serve_question
 from pynori.errors import CannotStart, InvalidArgument, NodesNotReachable, PynoriError
 from pynori.runtime.net.address import with_scheme
 from pynori.runtime.net.channel import Channel
@@ -38,7 +38,7 @@ class Addresses(Service):
         self._seeds = seeds
         self._clock = clock
         self._copy_started_ms: float | None = None  # when a copy of this node last tried to start
-        self._searches = Tasks()  # for nodes at the addresses that another node has told
+        self._tasks = Tasks()  # responses, and searches for nodes at the addresses that another node has told
 
     # ------------------------------------------------------------ copies
 
@@ -99,16 +99,15 @@ class Addresses(Service):
             log.warn("cluster", _SECOND_SERVER)
         self._hear_of_moves(hello)
 
-        def respond() -> None:
+        async def respond() -> dict[str, Any]:
             state, asker = self._state, hello.get("starts_as")
             standing = {"can_vote": state.can_vote, "applied": state.raft_index, "has_run_on": state.has_run_on}
             response = state.driver.transport.hello() | standing
             if isinstance(asker, int) and hello.get("topology") == state.topology_id:
                 response["asker_at"] = state.driver.transport.calls_from(asker)
-            answer_with(channel, response)
+            return response
 
-        channel = Channel(lambda kind, payload: None, lambda reason: None, respond)
-        return channel
+        return serve_question(respond, self._tasks, "identity for another node")
 
     def problems(self) -> list[Problem]:
         state, problems = self._state, []
@@ -130,7 +129,7 @@ class Addresses(Service):
         await asyncio.gather(self._search_seeds(), self._spread_moves())
 
     async def stop(self) -> None:
-        await self._searches.cancel()
+        await self._tasks.cancel()
 
     async def _search_seeds(self) -> None:
         """While a node cannot be reached, look for it at the addresses of the seed nodes."""
@@ -172,7 +171,7 @@ class Addresses(Service):
             return
         for tag in self._state.away():
             if isinstance(url := moved.get(tag), str):
-                self._searches.start(f"search for node {tag}", self._try_address(url))
+                self._tasks.start(f"search for node {tag}", self._try_address(url))
 
     async def _try_address(self, address: str) -> None:
         with contextlib.suppress(PynoriError):

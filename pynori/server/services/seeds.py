@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -17,7 +18,8 @@ import msgspec
 from pynori import limits
 from pynori.cluster.model import keyvalue, topology
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.nodes import SEED_OPERATION, Nodes, answer_with, ask_node
+from pynori.cluster.state.nodes import SEED_OPERATION, Nodes
+from pynori.cluster.state.questions import ask_node, serve_question
 from pynori.errors import OperationFailed, PynoriError
 from pynori.runtime.net.address import with_scheme
 from pynori.runtime.net.channel import Channel
@@ -141,11 +143,9 @@ class Seeds(Service):
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Another node asks how this one is, or with its `url` to be added."""
-        channel = Channel(lambda kind, payload: None, lambda reason: None)
-        self._tasks.start("response to a new node", self._respond(channel, hello.get("url")))
-        return channel
+        return serve_question(partial(self._respond, hello.get("url")), self._tasks, "response to a new node")
 
-    async def _respond(self, channel: Channel, url: object) -> None:
+    async def _respond(self, url: object) -> dict[str, Any]:
         state = self._state
         is_alone = len(topology.nodes(state.topology)) == 1 and state.driver.is_alone
         leader = state.url if is_alone or state.driver.is_leader else state.driver.transport.url(state.driver.leader_id)
@@ -161,7 +161,7 @@ class Seeds(Service):
                 await self._add(url, is_leader=answer.leader == state.url and not is_seeking)
             except PynoriError as error:
                 answer.error = error.message
-        answer_with(channel, msgspec.to_builtins(answer))
+        return dict(msgspec.to_builtins(answer))
 
     async def _add(self, url: str, is_leader: bool) -> None:
         if not is_leader:
