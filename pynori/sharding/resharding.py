@@ -18,6 +18,7 @@ from pynori.cluster.model.lineage import common_vector, entries_of
 from pynori.cluster.model.sharding import ORIGINAL, Shard, ShardMap, State
 from pynori.errors import PynoriError, WrongShard
 from pynori.runtime.reporting import log
+from pynori.runtime.time.backoff import Backoff
 from pynori.sharding.shards import Instance, Shards, together
 
 FENCE_S: Final = 2.0  # for which requests may be held back
@@ -26,7 +27,7 @@ FENCE_LOOK_S: Final = 0.005
 MEMBERS_WAIT_S: Final = 0.5  # by which the members of a target may lag before a fence
 INDEX_WAIT_S: Final = 1.0  # within which the targets' indexes must catch up, before a fence is tried
 PAUSE_RESPONSE_S_MAX: Final = 2.0  # for which an instance is asked whether its copy is paused
-RETRY_S_MAX: Final = 60.0  # between two fences
+RETRY_MS_MAX: Final = 60_000  # between two fences
 NEARLY_CURRENT_ETAGS: Final = 2_000  # that a link may be behind when the fence begins
 VECTOR_ENTRIES_MAX: Final = 200  # that a target inherits; the rest of the engine's 255 are for its own instances
 
@@ -222,12 +223,12 @@ class Resharding:
 
     async def run(self) -> None:
         """Return when the resharding has ended."""
-        retry_s = FENCE_S
+        backoff = Backoff(FENCE_S * 1_000, RETRY_MS_MAX)
         while (shard_map := self._map()) is not None:
             pause_s = LOOK_S
             try:
                 if await self._step(shard_map):
-                    pause_s, retry_s = retry_s, min(2 * retry_s, RETRY_S_MAX)
+                    pause_s = backoff.next_ms() / 1_000
             except NotReady:
                 pass  # the status shows what it waits for
             except PynoriError as error:

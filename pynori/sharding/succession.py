@@ -16,13 +16,14 @@ from pynori.cluster.model.sharding import Shard
 from pynori.documents.database import Database
 from pynori.errors import PynoriError, Unavailable
 from pynori.runtime.reporting import log
+from pynori.runtime.time.backoff import Backoff
 from pynori.sharding.departures import Departures
 from pynori.sharding.resharding import NotReady, report_of
 from pynori.sharding.shards import Instance, Shards
 
 WAIT_S_MAX: Final = 5.0
-LOOK_S: Final = 0.005
-LOOK_S_MAX: Final = 0.25  # between two looks at a node that has not responded for long
+LOOK_MS_MIN: Final = 5
+LOOK_MS_MAX: Final = 250  # between two looks at a node that has not responded for long
 
 
 class Succession:
@@ -62,13 +63,12 @@ class Succession:
             self._waiting = asyncio.create_task(self._wait_for(shard, previous))
 
     async def _wait_for(self, shard: Shard, node: str) -> None:
-        pause_s = LOOK_S
+        backoff = Backoff(LOOK_MS_MIN, LOOK_MS_MAX, factor=1.2)
         try:
             with suppress(TimeoutError, Unavailable):
                 async with asyncio.timeout(None if shard.has_one_copy else WAIT_S_MAX):
                     while not await self._has_last_writes(shard, node):
-                        await asyncio.sleep(pause_s)
-                        pause_s = min(1.2 * pause_s, LOOK_S_MAX)
+                        await asyncio.sleep(backoff.next_ms() / 1_000)
             if self._shards.network.is_reachable(node):
                 await self._adopt_departures(shard, node)
         finally:

@@ -28,6 +28,7 @@ from pynori.errors import (
 from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_command
 from pynori.runtime.sharding.shard_names import describe_group
+from pynori.runtime.time.backoff import Backoff
 from pynori.runtime.time.clock import Clock, wire_time
 from pynori.server.databases.copy_reports import CopyReports
 from pynori.server.databases.instances import Instances
@@ -78,7 +79,8 @@ class Removal:
         group, cluster = records.group_id(name), self._state.topology_id
         deadline = loop.time() + (FORCED_HAND_OVER_MS if terms.force else limits.REPAIR_HAND_OVER_MS) / 1_000
         before: Topology | None = None  # the topology in which this call has retired the instance
-        sampled, pause_ms = None, LOOK_MS_MIN
+        sampled = None
+        backoff = Backoff(LOOK_MS_MIN, limits.REPLICATION_NEWS_MS)
         try:
             while records.has(name) and records.group_id(name) == group and tag in records.instances(name):
                 is_late = loop.time() > deadline
@@ -95,14 +97,14 @@ class Removal:
                             retired = groups.leave(survey.topology, tag, terms.keeps_files, not terms.keeps_factor)
                             await records.replace_topology(name, survey.topology, retired)
                             before = before or survey.topology
-                            deadline, pause_ms = max(deadline, loop.time() + FORCED_HAND_OVER_MS / 1_000), LOOK_MS_MIN
+                            deadline = max(deadline, loop.time() + FORCED_HAND_OVER_MS / 1_000)
+                            backoff.reset()
                         case Retire():
                             group = describe_group(name)
                             raise OperationFailed(f"the cluster has called node {tag} back into the group of {group}")
                         case Wait(refusal) if is_late:
                             raise OperationFailed(refusal)
-                await self._pause(pause_ms)
-                pause_ms = min(2 * pause_ms, limits.REPLICATION_NEWS_MS)
+                await self._pause(backoff.next_ms())
         except OperationFailed:
             if before is not None:
                 await self._call_back(name, tag, before)
