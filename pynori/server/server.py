@@ -126,7 +126,6 @@ class Server:
         self.rand = rand
         self.data_directory = directory
         self.state = state
-        state.recovery.power_cut.is_trusted = settings.trust_power_cuts
         self.tasks = Tasks()
         self.audit = _audit_log(settings, directory, clock, state.gossip.clock_watch.doubt)
         self.operations = Operations(clock, has_history=directory is not None and not directory.is_new)
@@ -263,7 +262,7 @@ class Server:
     def _add_cluster_service(self) -> None:
         folder = None if self.data_directory is None else self.data_directory.path / SHARDS
         self.claim = Claim(self.state, self.clock, folder, serves_keys=self.settings.rpc_addr is not None)
-        self.state.records.check_creation = self.claim.refuse_own_cluster
+        self.state.records.register_creation_check(self.claim.refuse_own_cluster)
         self.cluster = ClusterService(self.state, self.settings.compare_exchange_expiry_seconds, self.claim)
 
     def _add_monitor(self, ring: KeyRing | None) -> None:
@@ -327,6 +326,7 @@ class Server:
                 settings.probe_period_ms,
                 None if ring is None else ring.system,
                 settings.operation_timeout_seconds * 1_000,
+                settings.trust_power_cuts,
             )
             if settings.node_id is not None and not settings.seed_nodes:
                 await state.found()  # settings that name the node ask for a cluster

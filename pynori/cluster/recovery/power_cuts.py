@@ -20,8 +20,8 @@ from pynori.cluster.model.topology import quorum
 class PowerCut:
     """What one node knows of a power cut that may have ended its last run."""
 
-    def __init__(self) -> None:
-        self.is_trusted = True  # the setting Cluster.TrustPowerCuts; without it, no power cut is ever assumed
+    def __init__(self, is_trusted: bool) -> None:
+        self._is_trusted = is_trusted  # the setting Cluster.TrustPowerCuts; without it, no power cut is ever assumed
         self.trust_files_at = math.inf  # when the wait for the missing nodes ends; infinity until a cut is assumed
         self._rebooted_nodes: set[int] = set()  # raft ids
 
@@ -29,5 +29,5 @@ class PowerCut:
         """Note that both a peer and this node have just rebooted. Assume a power cut once a majority has."""
         self._rebooted_nodes |= {peer_id, own_id}
         has_majority_rebooted = len(self._rebooted_nodes & voters) >= quorum(len(voters))
-        if self.is_trusted and has_majority_rebooted:
+        if self._is_trusted and has_majority_rebooted:
             self.trust_files_at = min(self.trust_files_at, now + limits.POWER_CUT_WAIT_MS / 1_000)

@@ -43,7 +43,7 @@ class _PeerHello(msgspec.Struct):
 class StateRecovery:
     """The recovery of the cluster's state on one node. Call `start` before the node speaks to any other."""
 
-    def __init__(self, node: LocalNode, folder: Path | None, tasks: Tasks) -> None:
+    def __init__(self, node: LocalNode, folder: Path | None, tasks: Tasks, trusts_power_cuts: bool) -> None:
         """`folder` is None for a state in memory, which cannot be old."""
         self._node = node
         self._folder = folder
@@ -52,7 +52,7 @@ class StateRecovery:
         self._high_water: HighWater | None = None  # of the applied index; None in memory
         self._age = FileAge.CURRENT  # the verdict at the start
         self.origin = Origin.SAME  # what the folder's mark said at the start
-        self.power_cut = PowerCut()
+        self.power_cut = PowerCut(trusts_power_cuts)
         self.peers = PeerNotebook(folder, node.driver.node_id, tasks, self._folder_lock)
 
     # ------------------------------------------------------------ the verdict

@@ -88,14 +88,14 @@ class ClusterState(Replica):
         election_ms: int,
         probe_ms: int,
         operation_ms: int,
+        trusts_power_cuts: bool,
     ) -> None:
         assert loaded.node is not None
         driver = Driver(store, loaded, loaded.node["id"], rand, election_ms, operation_ms)
         super().__init__(store, driver, loaded.node, loaded.tables, clock.monotonic_ms())
         self.tls: ClientTls | None = None  # what a secured node dials with
         self.gossip = Gossip(clock, rand, probe_ms)
-        # Takes the reports of other nodes. There is one: when it refuses a report, the channel of the sender ends.
-        self.on_report: Callable[[bytes], None] = lambda payload: None
+        self._receive_report: Callable[[bytes], None] = lambda payload: None
 
         self.records = DatabaseRecords(self, rand, self.supports)
         self.sharded = ShardedDatabases(self)
@@ -122,7 +122,7 @@ class ClusterState(Replica):
         self._operation_ms = operation_ms
         self._tasks = Tasks()
         self._levels: dict[int, object] = {}  # the feature level that each other node last reported, by Raft id
-        self.recovery = StateRecovery(self, directory, self._tasks)
+        self.recovery = StateRecovery(self, directory, self._tasks, trusts_power_cuts)
         self.disk_hangs = False  # whether the disk that holds this state hangs
         self.has_lost_files = False  # whether this state's files were lost while they were open
         self.was_removed = False  # it was removed from its cluster since its start, and has joined no other
@@ -132,22 +132,35 @@ class ClusterState(Replica):
 
     @classmethod
     async def open(
-        cls, directory: Path | None, clock: Clock, rand: Rand, election_ms: int = limits.RAFT_ELECTION_MS,
-        probe_ms: int = limits.SWIM_PERIOD_MS, key: Key | None = None, operation_ms: int = limits.PROPOSAL_WAIT_MS,
-    ) -> ClusterState:  # fmt: skip
+        cls,
+        directory: Path | None,
+        clock: Clock,
+        rand: Rand,
+        election_ms: int = limits.RAFT_ELECTION_MS,
+        probe_ms: int = limits.SWIM_PERIOD_MS,
+        key: Key | None = None,
+        operation_ms: int = limits.PROPOSAL_WAIT_MS,
+        trusts_power_cuts: bool = True,
+    ) -> ClusterState:
         """Open the state in `directory`, made when it is not there; None: in memory."""
         store = await asyncio.get_running_loop().run_in_executor(None, Store.open, directory, key)
-        return await cls.over(store, clock, rand, election_ms, probe_ms, directory, operation_ms)
+        return await cls.over(store, clock, rand, election_ms, probe_ms, directory, operation_ms, trusts_power_cuts)
 
     @classmethod
     async def over(
-        cls, store: Store, clock: Clock, rand: Rand, election_ms: int = limits.RAFT_ELECTION_MS,
-        probe_ms: int = limits.SWIM_PERIOD_MS, directory: Path | None = None,
+        cls,
+        store: Store,
+        clock: Clock,
+        rand: Rand,
+        election_ms: int = limits.RAFT_ELECTION_MS,
+        probe_ms: int = limits.SWIM_PERIOD_MS,
+        directory: Path | None = None,
         operation_ms: int = limits.PROPOSAL_WAIT_MS,
-    ) -> ClusterState:  # fmt: skip
+        trusts_power_cuts: bool = True,
+    ) -> ClusterState:
         """The state that `store` holds, whose folder is `directory`. The state closes the store."""
         loaded = await asyncio.get_running_loop().run_in_executor(None, _load, store, rand)
-        state = cls(store, loaded, directory, clock, rand, election_ms, probe_ms, operation_ms)
+        state = cls(store, loaded, directory, clock, rand, election_ms, probe_ms, operation_ms, trusts_power_cuts)
         await state.recovery.start()
         state._take_part()
         if state.driver.membership.members() == {state.driver.node_id}:
@@ -180,6 +193,10 @@ class ClusterState(Replica):
         """Have `listener` called after each change, with the tables and keys of `Applied.noted`."""
         self._change_listeners.add(listener)
 
+    def register_report_receiver(self, receive: Callable[[bytes], None]) -> None:
+        """Take the one receiver of other nodes' reports. If it refuses a report, the channel of the sender ends."""
+        self._receive_report = receive
+
     def listen_to_nodes(self, listener: Callable[[], None]) -> None:
         """Have `listener` called when the nodes, their roles or addresses, or the leader have changed."""
         self._node_listeners.add(listener)
@@ -211,7 +228,7 @@ class ClusterState(Replica):
         self._notices = RemovalNotices(max(limits.LEADERLESS_WAIT_MS, 6 * self._election_ms) / 1_000)
         self.recovery.peers.use_node_id(driver.node_id)
         self._notices.known_rivals = self.recovery.peers.notes.rivals
-        driver.transport.on_report = lambda payload: self.on_report(payload)
+        driver.transport.on_report = lambda payload: self._receive_report(payload)
         driver.transport.tls = self.tls
         driver.transport.introduce(self._hello)
         self.gossip.begin(driver.node_id, driver.transport)

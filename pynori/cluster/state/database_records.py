@@ -28,13 +28,22 @@ class DatabaseRecords:
 
     def __init__(self, replica: Replica, rand: Rand, supports: Callable[[int], Awaitable[bool]]) -> None:
         """supports: tells whether all nodes know the commands of a level."""
-        self.check_creation: Callable[[], None] = lambda: None  # raises if this node must create no database
         self._replica = replica
         self._supports = supports
         self._rand = rand
         # Changes of one record take turns here, so that they do not have to be repeated; gone when nobody holds one.
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._topologies: dict[str, Topology] = {}  # as last read, by lower-case name
+        self._creation_checks: list[Callable[[], None]] = []
+
+    def register_creation_check(self, check: Callable[[], None]) -> None:
+        """Add a function that raises while this node must create no database."""
+        self._creation_checks.append(check)
+
+    def check_creation(self) -> None:
+        """Raise the error of a registered check if this node must create no database now."""
+        for check in self._creation_checks:
+            check()
 
     # ------------------------------------------------------------ reading
 

@@ -27,10 +27,14 @@ class CopyReports:
 
     def __init__(self, databases: OpenDatabases, state: ClusterState, is_damaged: Callable[[str], bool]) -> None:
         self._is_damaged = is_damaged
-        self.last_vectors: Callable[[str, str], dict[str, str]] = lambda key, group: {}  # see `CopyReport`
+        self._last_vectors: Callable[[str, str], dict[str, str]] = lambda key, group: {}
         self._databases = databases
         self._state = state
         self._tasks = Tasks()
+
+    def register_last_vectors(self, last_vectors: Callable[[str, str], dict[str, str]]) -> None:
+        """Take the supervisor's source of `CopyReport.last_vectors`, by a database's lower-case name and its group."""
+        self._last_vectors = last_vectors
 
     async def close(self) -> None:
         """Finish the reports that have opened files."""
@@ -92,7 +96,7 @@ class CopyReports:
 
     async def _report(self, key: str, group: str) -> CopyReport:
         records, databases = self._state.records, self._databases
-        last_vectors = self.last_vectors(key, group)
+        last_vectors = self._last_vectors(key, group)
         if not records.has(key) or records.group_id(key) != group or not records.is_here(key):
             return CopyReport(is_opening=True, last_vectors=last_vectors)  # this node is behind the asker
         record = records.shared(key)

@@ -54,8 +54,8 @@ class Supervision(Service):
         self._nodes: dict[str, NodeHealth] = {}  # by tag, while this node leads
         self._unheard: set[str] = set()  # tags of silent nodes that others reach: their databases stay as they are
         self._suspended_since_ms: float | None = None  # as far as this node has seen
-        state.on_report = self._take
-        databases.removal.reports.last_vectors = self._last_vectors
+        state.register_report_receiver(self._take)
+        databases.removal.reports.register_last_vectors(self._last_vectors)
 
     async def run(self) -> None:
         """Report and decide every REPORT_MS, until cancelled."""
