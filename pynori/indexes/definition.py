@@ -200,15 +200,8 @@ class IndexDefinition:
     @property
     def reads_attachments(self) -> bool:
         """Whether its maps may read the content of attachments."""
-        return not self._words_of_maps().isdisjoint(["loadattachment", "loadattachments"])
-
-    @property
-    def may_load_documents(self) -> bool:
-        """Whether its maps may load other documents."""
-        return not self._words_of_maps().isdisjoint(["load", "loadpath", "loaddocument"])
-
-    def _words_of_maps(self) -> frozenset[str]:
-        return words_of((*self.maps, *self.additional_sources.values()), is_script(self.maps[0]))
+        words = words_of((*self.maps, *self.additional_sources.values()), is_script(self.maps[0]))
+        return not words.isdisjoint(["loadattachment", "loadattachments"])
 
     @property
     def reduce_creates_fields(self) -> bool:

@@ -56,19 +56,19 @@ def test_language_and_source_follow_from_the_text(text: str, script: bool, sourc
 
 
 @pytest.mark.parametrize(
-    ("text", "loads_documents", "reads_attachments"),
+    ("text", "reads_attachments"),
     [
-        ("map('Users', u => ({ n: u.Payload /* load(u.Boss), loadAttachment(u, 'a') */ }))", False, False),
-        ("map('Users', u => ({ n: load(u.Boss, 'Users').Name }))", True, False),
-        ("map('Users', u => ({ n: loadAttachments(u).length }))", False, True),
-        ('from u in docs.Users select new { n = u.Payload + "LoadDocument" } // LoadAttachment', False, False),
-        ('from u in docs.Users select new { n = $"{LoadDocument(u.Boss).Name}" }', True, False),
-        ('from u in docs.Users select new { n = LoadAttachment(u, "a").Size }', False, True),
+        ("map('Users', u => ({ n: u.Payload /* load(u.Boss), loadAttachment(u, 'a') */ }))", False),
+        ("map('Users', u => ({ n: load(u.Boss, 'Users').Name }))", False),
+        ("map('Users', u => ({ n: loadAttachments(u).length }))", True),
+        ('from u in docs.Users select new { n = u.Payload + "LoadDocument" } // LoadAttachment', False),
+        ('from u in docs.Users select new { n = $"{LoadAttachment(u, u.File).Size}" }', True),
+        ('from u in docs.Users select new { n = LoadAttachment(u, "a").Size }', True),
     ],
 )
-def test_only_code_counts_as_a_load(text: str, loads_documents: bool, reads_attachments: bool) -> None:
+def test_only_code_counts_as_a_load(text: str, reads_attachments: bool) -> None:
     definition = IndexDefinition.from_json({"Name": "A", "Maps": [text]})
-    assert (definition.may_load_documents, definition.reads_attachments) == (loads_documents, reads_attachments)
+    assert definition.reads_attachments == reads_attachments
 
 
 @pytest.mark.parametrize(
