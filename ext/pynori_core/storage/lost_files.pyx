@@ -174,7 +174,7 @@ cdef int confirm_journal(Env* env, JournalFile* entry, ErrorDetail* error) noexc
 
 
 cdef int confirm_pages_read(Env* env, ErrorDetail* error) noexcept nogil:
-    """Return OK unless a transaction may have read an older copy. Its record would bring those pages into a recovery."""
+    """Return OK unless a transaction may have read an older copy. Its record would bring that into a recovery."""
     if has_named_files(env) and is_overwritten(watch_of(env.pager.file)):
         return report_loss(DATA_NAME, EIDRM, error)
     return OK
