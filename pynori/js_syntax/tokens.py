@@ -69,6 +69,7 @@ _BEFORE_VALUE: Final = frozenset(
      "break", "continue", "debugger"]
 )  # fmt: skip
 _MAYBE_KEYWORDS: Final = frozenset(["of", "yield", "await"])  # The same, but they may also name variables.
+_SIMPLY_BEFORE_REGEX: Final = (_BEFORE_VALUE | {"of"}) - {"extends", "break", "continue", "debugger"}
 _BEFORE_BLOCK: Final = frozenset([";", "{", "}", "else", "do", "try", "catch", "finally"])
 _BEFORE_PROPERTY: Final = frozenset([".", "?."])
 _NEEDS_CONTEXT: Final = frozenset(["`", "}", "/", "/=", "--"])  # Each may begin a longer token, or a comment.
@@ -126,9 +127,12 @@ class Token(msgspec.Struct, gc=False):
 _START: Final = Token(PUNCTUATION, "", 0, True)  # stands before the first token
 
 
-def tokenize(source: str, start: int = 0) -> Iterator[Token]:
-    """Yield the tokens from a position on. A caller that stops early never has the rest of the source read."""
-    context = _Context(source)
+def tokenize(source: str, start: int = 0, *, guesses_simply: bool = False) -> Iterator[Token]:
+    """Yield the tokens from a position on. A caller that stops early never has the rest of the source read.
+
+    With `guesses_simply`, the token before a slash alone decides its meaning, and `is_guess` says nothing.
+    """
+    context = _Context(source, guesses_simply)
     remember = context.tokens.append
     previous_text = ""
     begins_line = True
@@ -166,6 +170,7 @@ class _Context:
         "_braces",
         "_closed",
         "_followed_count",
+        "_guesses_simply",
         "_no_regex_before",
         "_parentheses",
         "_source",
@@ -173,8 +178,9 @@ class _Context:
         "tokens",
     )
 
-    def __init__(self, source: str) -> None:
+    def __init__(self, source: str, guesses_simply: bool) -> None:
         self._source = source
+        self._guesses_simply = guesses_simply
         self.tokens = [_START, _START]
         self._followed_count = len(self.tokens)  # of the tokens whose brackets have been followed
         self._parentheses: list[str] = []  # for each open one, "head" or "group"
@@ -233,7 +239,7 @@ class _Context:
             self._template_depth += 1
 
     def _read_slash(self, token: Token) -> None:
-        meaning = self._meaning_of_slash(token)
+        meaning = _simple_meaning_after(self.tokens[-1]) if self._guesses_simply else self._meaning_of_slash(token)
         if meaning is _Slash.DIVISION:
             return
         if meaning is _Slash.LIKELY_DIVISION or token.start < self._no_regex_before:
@@ -270,6 +276,14 @@ def _begins_head(before: Token, previous: Token) -> bool:
     if previous.text == "await":
         return before.text == "for"
     return previous.kind == NAME and previous.text in HEADS
+
+
+def _simple_meaning_after(previous: Token) -> _Slash:
+    """Guess the meaning of a slash from the token before it. Stored queries rely on exactly this rule."""
+    if previous.kind == PUNCTUATION:
+        return _Slash.DIVISION if previous.text in (")", "]", "}") else _Slash.REGEX
+    begins_expression = previous.kind == TEMPLATE and previous.text.endswith("${")
+    return _Slash.REGEX if begins_expression or previous.text in _SIMPLY_BEFORE_REGEX else _Slash.DIVISION
 
 
 def _meaning_after_name(before: Token, name: str, begins_line: bool) -> _Slash:

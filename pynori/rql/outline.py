@@ -13,19 +13,16 @@ from typing import Any
 from pynori.errors import InvalidQuery
 from pynori.limits import RQL_SIZE_BYTES_MAX
 from pynori.rql.ast import Query, Source, SourceKind, included
-from pynori.rql.parser import Parser, require_readable
+from pynori.rql.parser import Parser, parse_with_clause_starts
 
 
 def outline(text: str) -> dict[str, Any]:
     """Return the response of `queries/check`. An invalid text has only its `Error` and, if it has one, its `Source`."""
     try:
-        require_readable(text)
-        parser = Parser(text)
-        query = parser.query()
+        query, starts = parse_with_clause_starts(text)
     except InvalidQuery as error:
         source = _source_of_unfinished(text[:RQL_SIZE_BYTES_MAX], error)
         return {"Error": error.message, "Source": None if source is None else _source_as_json(source)}
-    starts = parser.clause_starts
     is_patch = query.update is not None
     is_reshaped = query.select is not None or bool(query.group_by)
     return {

@@ -9,6 +9,7 @@ Queries repeat with other parameters, so `parse` keeps the trees of short texts.
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from collections.abc import Callable
 from typing import Any, Final
@@ -57,8 +58,27 @@ def parse(text: str) -> Query:
 
 def parse_text(text: str) -> Query:
     """The tree of a query, parsed anew."""
+    return parse_with_clause_starts(text)[0]
+
+
+def parse_with_clause_starts(text: str) -> tuple[Query, dict[str, int]]:
+    """Return the tree of a query, and the position of each clause's keyword.
+
+    Where a script ends can depend on a slash whose meaning the tokenizer has to guess. The simple guesses come first,
+    because stored queries rely on them. If they lead to an error, the whole text is read once more with the better
+    ones. A second attempt for each script would take quadratic time.
+    """
     require_readable(text)
-    return Parser(text).query()
+    parser = Parser(text)
+    try:
+        return parser.query(), parser.clause_starts
+    except InvalidQuery:
+        if "{" in text and "/" in text:
+            parser = Parser(text)
+            parser.guesses_simply = False
+            with contextlib.suppress(InvalidQuery):
+                return parser.query(), parser.clause_starts
+        raise
 
 
 def require_readable(text: str) -> None:

@@ -25,13 +25,14 @@ RESERVED: Final = CLAUSES | frozenset(
 class TokenReader:
     """Reads one text. `index` is the current token; the last token is END, or a `{` whose inside is not yet read."""
 
-    __slots__ = ("depth", "index", "text", "tokens")
+    __slots__ = ("depth", "guesses_simply", "index", "text", "tokens")
 
     def __init__(self, text: str) -> None:
         self.text = text
         self.tokens = tokens.tokenize(text, 0)
         self.index = 0
         self.depth = 0
+        self.guesses_simply = True  # how the slashes in a script are read
 
     def failed(
         self, expected: str, index: int | None = None, error: type[InvalidQuery] = QuerySyntaxError
@@ -97,7 +98,7 @@ class TokenReader:
         if not self.at("{"):
             raise self.failed("'{'")
         start = self.position()
-        end = tokens.script_end(self.text, start)
+        end = tokens.script_end(self.text, start, guesses_simply=self.guesses_simply)
         self.tokens[self.index :] = tokens.tokenize(self.text, end)
         return Script(self.text[start:end], start)
 

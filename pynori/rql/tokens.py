@@ -124,10 +124,10 @@ def _unreadable(text: str, position: int) -> InvalidQuery:
 # ---------------------------------------------------------------- JavaScript
 
 
-def script_end(text: str, start: int) -> int:
-    """Return the index after the bracket that closes the one at `start`."""
+def script_end(text: str, start: int, *, guesses_simply: bool) -> int:
+    """Return the index after the bracket that closes the one at `start`. `guesses_simply` is as in `js.tokenize`."""
     open_brackets: list[js.Token] = []  # among them the first pieces of templates
-    for token in js.tokenize(text, start):
+    for token in js.tokenize(text, start, guesses_simply=guesses_simply):
         piece = token.text
         if piece[0] not in "()[]{}`'\"":
             continue

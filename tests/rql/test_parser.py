@@ -427,6 +427,24 @@ def test_script_division_is_no_regular_expression() -> None:
     assert select is not None and select.script == Script(text)
 
 
+@pytest.mark.parametrize(
+    "script",
+    [
+        "{ x: a.L.map(yield => Math.round(yield / 10) / 10) }",
+        "{ x: a.L.map(await => Math.round(await / 10) / 10) }",
+        r"{ for (const m of /\)/.exec(a.T)) this.M = m }",
+        "{ var x = function () { return 1 } / 2; this.X = (1/2) }",
+        "{ x = ((a)++ / 2) / 3; y = a.of / 2; z = (await / 2) / 3 }",
+        "{ function* f() { yield /}/ } }",
+        "{ function f() {} /[)]/.test(this.T) }",
+        "{ var of = 4; this.X = (of / 2) / 2 }",
+        "{ this.X = ((this.N)++ / 2) / 2 }",
+    ],
+)
+def test_a_script_ends_at_its_bracket_whichever_a_doubtful_slash_means(script: str) -> None:
+    assert parse_text(f"from A as a update {script} limit 1").update == Script(script)
+
+
 def test_clauses_in_any_order() -> None:
     """The order of clauses does not matter, only that each comes once."""
     one = parse_text("from X group by a where b = 1 order by c select d include e limit 1")
