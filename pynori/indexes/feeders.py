@@ -64,7 +64,7 @@ def maps_for(definition: IndexDefinition, database: Database) -> Maps:
 
     maps = make_maps(definition, database.scripts, database.value_of, database.id)
     buckets = database.options.buckets
-    return SameBucketMaps(maps, buckets) if buckets is not None and maps.loaded_collections else maps
+    return SameBucketMaps(maps, buckets) if buckets is not None and maps.loads_documents else maps
 
 
 def has_output(definition: IndexDefinition | AutoIndexDefinition) -> bool:

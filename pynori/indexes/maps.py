@@ -88,6 +88,7 @@ class Maps(Protocol):
     source: str  # "Documents", "Counters" or "TimeSeries"
     collections: tuple[str, ...] | None
     loaded_collections: frozenset[str | None]
+    loads_documents: bool  # as a shard must know it; it includes the untracked loads of scripts
     reads_values: bool
     declared_fields: frozenset[str] | None
 
@@ -127,6 +128,7 @@ class LinqMaps:
         self.loaded_collections: frozenset[str | None] = frozenset(
             name for each in self.maps if each.program.loads for name in _loaded_by(each)
         )
+        self.loads_documents = bool(self.loaded_collections)  # A shard has no C# map that loads without tracking.
         self._value_of = value_of
         self._reading = [each for each in self.maps if _reads_values(each)]
         self.reads_values = bool(self._reading)
@@ -207,6 +209,7 @@ class ScriptMaps:
         facts = facts_of(*definition.maps, *sources)
         self.reads_values = "cmpxchg" in facts.global_names
         self.loaded_collections = _to_follow([None] if facts.loaded_collections is None else facts.loaded_collections)
+        self.loads_documents = bool(self.loaded_collections) or facts.loads_untracked
         self.declared_fields: frozenset[str] | None = None
 
     def run(

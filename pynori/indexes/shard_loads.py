@@ -33,6 +33,7 @@ class SameBucketMaps:
         self.source = maps.source
         self.collections = maps.collections
         self.loaded_collections = maps.loaded_collections
+        self.loads_documents = maps.loads_documents
         self.reads_values = maps.reads_values
         self.declared_fields = maps.declared_fields
 

@@ -234,6 +234,24 @@ def test_an_untracked_load_by_another_name_works_within_a_bucket(db):
     assert kinds(db, "ByKind") == {"ann": 60}
 
 
+@pytest.mark.parametrize("load", ["noTracking['load']", "(quiet => quiet.load)(noTracking)"])
+def test_an_untracked_load_from_another_shard_gives_null_and_is_named_if_the_map_fails(db, load):
+    store_owned_things(db)
+    owner = db.id_in(1, "strangers/")
+    db.store({owner: {"Name": "bob"}}, "Owners")
+    db.store({db.id_in(0): {"Owner": owner}})
+    failing = f"const owner = {load}(t.Owner); if (!owner) throw new Error('no owner'); return {{ Kind: owner.Name }}"
+    deploy(
+        db,
+        {"Name": "Careful", "Maps": [f"map('Things', t => ({{ Kind: {load}(t.Owner)?.Name ?? 'none' }}))"]},
+        {"Name": "Failing", "Maps": [f"map('Things', t => {{ {failing} }})"]},
+    )
+    assert kinds(db, "Careful") == {"ann": 60, "none": 1}
+    assert kinds(db, "Failing") == {"ann": 60}
+    (error,) = (error for report in db.ask("GET", "/indexes/errors")["Results"] for error in report["Errors"])
+    assert "only documents of the same bucket" in error["Error"] and f"loads '{owner}'" in error["Error"]
+
+
 def test_a_comment_about_untracked_loads_is_no_reason_for_a_refusal(pair):
     definition = {**BY_KIND, "Maps": ["map('Things', t => ({ Kind: t.Kind /* was noTracking.load */ }))"]}
     for db in (pair.sharded, pair.plain):
