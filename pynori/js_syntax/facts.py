@@ -158,7 +158,7 @@ class _Reader:
                 self.loaded_collections.add(collection)
         elif name == "noTracking":
             self.loads_untracked |= _may_reach(code, position, frozenset(["load", "valueOf"]))
-        elif name in _VOLATILE_MEMBERS and not _is_stable_use_of_date(code, position):
+        elif name in _VOLATILE_MEMBERS and not (_is_stable_use_of_date(code, position) or _is_receiver(code, position)):
             self.is_volatile |= _may_reach(code, position, _VOLATILE_MEMBERS[name])
 
 
@@ -188,6 +188,18 @@ def _is_stable_use_of_date(code: Code, position: int) -> bool:
         return code[position + 1].text not in (".", "?.", "[", "(")
     is_constructed = code[position - 1].text == "new" and code[position + 1].text == "("
     return is_constructed and code[position + 2].text not in (")", "...")
+
+
+def _is_receiver(code: Code, position: int) -> bool:
+    """Return whether a name is the second `Math` in `Math.max.apply(Math, values)`, or in the same with `call`.
+
+    That is another way to write `Math.max(...values)`, so the first `Math` alone says whether it is volatile.
+    """
+    owner = position - 6
+    if not (code.has(owner, "Math", ".") and code.is_variable(owner)):
+        return False
+    is_passed = any(code.has(owner + 3, ".", method, "(", "Math") for method in ("apply", "call"))
+    return is_passed and code[position + 1].text in (",", ")")
 
 
 def _assigned_properties(code: Code) -> Iterator[str]:
