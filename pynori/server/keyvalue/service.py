@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -80,6 +80,7 @@ class KvService(Service):
         self._refusal: Problem | None = None  # why this node is not registered
         self._writes_refused = ""
         self.files_lost = ""  # why it stores no puts until the next start; set by `FileWatch`
+        self.confirm_files: Callable[[], Awaitable[None]] | None = None  # has `FileWatch` update `files_lost` now
         self._earlier_leader_changes = 0  # of hosts that were closed
         self._changed = asyncio.Event()
         self._may_register = asyncio.Event()
@@ -285,7 +286,7 @@ class KvService(Service):
     async def _keep_hosting(self) -> None:
         async with self._switching:
             hosting = self._hosting
-            if hosting and (hosting.is_outdated or hosting.host.needs_restart or self._obstacle() == _OUTGROWN):
+            if hosting and (hosting.is_outdated or self._obstacle() == _OUTGROWN or await self._should_reopen(hosting)):
                 await self._close_hosting()
             if self._hosting is not None or self._obstacle() or self._is_stopping:
                 return
@@ -299,6 +300,17 @@ class KvService(Service):
             self._look_at_disk(self._hosting)
             self._look_at_serving()
             self._may_register.set()
+
+    async def _should_reopen(self, hosting: Hosting) -> bool:
+        """Return whether a write has failed in a way that opening the files again can repair.
+
+        Files that have vanished stay open. Closing them would hide the loss, and drop what can still be read.
+        """
+        if not hosting.host.needs_restart:
+            return False
+        if self.confirm_files is not None:
+            await self.confirm_files()
+        return not self.files_lost
 
     async def _close_hosting(self) -> None:
         hosting, self._hosting = self._hosting, None

@@ -15,6 +15,7 @@ import asyncio
 import contextlib
 import os
 import tempfile
+from collections.abc import Awaitable, Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -63,6 +64,7 @@ class ShardFiles(Protocol):
     """The key-value service, as far as its files are watched."""
 
     files_lost: str  # why it stores no puts any more
+    confirm_files: Callable[[], Awaitable[None]] | None  # It brings `files_lost` up to date.
 
     @property
     def folder(self) -> Path | None:
@@ -81,6 +83,8 @@ class FileWatch(Service):
         self._system = _Writer(system, 0, 0, clock.monotonic_ms())
         self._writers: dict[OpenDatabase, _Writer] = {}
         self.shards = shards
+        if shards is not None:
+            shards.confirm_files = self._look_at_shards
         self._shards: _Writer | None = None
         self._restored: tuple[Problem, float] | None = None  # about the last restored journal, and when it ends
         self._threads = ThreadPoolExecutor(THREADS, thread_name_prefix="pynori-disk-probe")
@@ -181,7 +185,7 @@ class FileWatch(Service):
             # The files of a database are exchanged or removed only by who has its turn.
             watched = {opened: writer for opened, writer in self._writers.items() if self._is_in_use(opened)}
             gone = await self._find_vanished([self._system, *watched.values()])
-            if self._system in gone and not self._state.driver.failure and not self._system.has_vanished:
+            if self._system in gone and not self._system.has_vanished:
                 self._system.has_vanished = self._state.has_lost_files = True
                 self._state.driver.fail(StorageFailed(_vanish_text(self._system)))
             for opened, writer in watched.items():
@@ -190,16 +194,16 @@ class FileWatch(Service):
                     opened.files_lost = _vanish_text(writer)
                     opened.database.admission.refuse_writes(opened.files_lost)
                     log.error("disk", f"database {opened.name} refuses writes: {opened.files_lost}", db=opened.name)
-            if self.shards is not None and not self.shards.files_lost:
-                await self._look_at_shards(self.shards)
+            await self._look_at_shards()
 
-    async def _look_at_shards(self, shards: ShardFiles) -> None:
-        if (folder := shards.folder) is None:
+    async def _look_at_shards(self) -> None:
+        shards = self.shards
+        if shards is None or shards.files_lost or (folder := shards.folder) is None:
             return
         if self._shards is None or self._shards.folder != folder:
             self._shards = _Writer(folder, 0, 0, self._clock.monotonic_ms())
         gone = await self._find_vanished([self._shards])
-        if gone and shards.folder == folder:
+        if gone and shards.folder == folder and not shards.files_lost:
             shards.files_lost = _vanish_text(self._shards)
             log.error("disk", f"this node stores no puts: {shards.files_lost}")
 

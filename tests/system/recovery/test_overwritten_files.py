@@ -1,5 +1,6 @@
 """An older copy that is written over an open file, as by `cp`, stops the writes instead of swallowing them."""
 
+import contextlib
 import itertools
 import os
 import shutil
@@ -11,7 +12,8 @@ from pynori_core.storage import check_open_files
 
 import pynori
 from pynori import limits
-from pynori.errors import StorageFailed, WritesStopped
+from pynori.errors import PynoriError, StorageFailed, WritesStopped
+from pynori.server import health
 from pynori.server.services import file_watch
 from tests.backup.test_tasks import ask
 from tests.system.keyvalue import in_process
@@ -180,5 +182,28 @@ def test_an_idle_server_reports_an_overwritten_database_and_can_delete_it(tmp_pa
         await ask(node, "PUT", "/databases/other/docs?id=b", {}, 201)
         await command(node, "database", "delete", "db")
         await until(lambda: not keys_of_problems(node))
+
+    in_process.run(tmp_path, steps)
+
+
+@pytest.mark.parametrize(("name", "problem"), [("System", "vanished-files"), ("Shards", "vanished-files/shards")])
+def test_a_loss_that_a_write_has_met_first_is_reported_as_vanished_files(tmp_path, name, problem):
+    async def steps(cluster):
+        (node,) = await cluster.of(1)
+        await create(node, "A")
+        await node.put({b"key": b"value"})
+        (data_file,) = (node.directory / name).rglob("data.pynori")
+        data_file.unlink()
+        with pytest.raises(PynoriError):
+            if name == "System":
+                await node.state.compare_exchange.put("db", "key", 0, b"1")
+            else:
+                await in_process.outcome_of(lambda done: node.kv.store.put(b"key", b"lost", done, 1_000, 0))
+        await until(lambda: problem in keys_of_problems(node))
+        assert await node.get([b"key"]) == {b"key": b"value"}
+        assert "cluster-state" not in keys_of_problems(node)
+        assert health.live(node.server)[0] == 200 and health.ready(node.server)[0] == 503
+        with contextlib.suppress(StorageFailed):  # of the last checkpoint
+            await cluster.stop(node)
 
     in_process.run(tmp_path, steps)
