@@ -11,6 +11,7 @@ the mark of the earlier boot until the guards have ended.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Callable
 from pathlib import Path
@@ -27,6 +28,7 @@ from pynori.keyvalue.host import Host
 from pynori.keyvalue.reforming import Revival, end_old_groups, is_in_doubt, reach_of
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.reporting import log
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.runtime.time.clock import Clock
 from pynori.server.keyvalue.upgrade import all_know_histories
 
@@ -97,6 +99,7 @@ class ShardRecovery:
         self._folder = folder
         self._state = state
         self._clock = clock
+        self._tasks = Tasks()
         self._cause_in_state = Cause.NONE  # why the cluster's state was guarded at the last `follow_cluster_state`
 
     def start(self, age: FileAge, node_started_ms: float) -> None:
@@ -112,9 +115,13 @@ class ShardRecovery:
             self._host.guard_for(max(0.0, wait_ms))  # Also a guard that ends at once makes the shards skip terms.
             self._host.after_last_guard(self._mark_folder)
 
+    async def close(self) -> None:
+        """Wait for a mark that is being written, so that the next opening of the folder reads a whole one."""
+        await self._tasks.finish()
+
     def _mark_folder(self) -> None:
         if self._folder is not None:
-            write_mark(self._folder)
+            self._tasks.start("mark of the shards", asyncio.to_thread(write_mark, self._folder))
 
     def _forget_old_copy(self) -> None:
         if self._folder is not None:
