@@ -28,7 +28,7 @@ from pynori.cli.options import options_text
 from pynori.cli.parent import watch_parent
 from pynori.cli.terminal import end, show
 from pynori.config import Loaded, Settings, load
-from pynori.errors import BadSetting, CannotStart, PynoriError
+from pynori.errors import BadSetting, CannotStart, Corrupt, PynoriError
 from pynori.runtime.net.address import Address, is_loopback, is_wildcard
 from pynori.runtime.net.sockets import require_free
 from pynori.runtime.reporting import log
@@ -80,6 +80,9 @@ def command(arguments: tuple[str, ...]) -> None:
         uvloop.run(_serve(loaded))
     except CannotStart as error:
         end(exit_codes.BAD_SETTING, str(error))
+    except Corrupt as error:  # The fault is in the files, so a traceback would explain nothing.
+        log.error("serve", f"failed: {error}")
+        sys.exit(exit_codes.FAILED)
     except (PynoriError, OSError) as error:
         log.error("serve", f"failed: {error}", error=error)
         sys.exit(exit_codes.FAILED)

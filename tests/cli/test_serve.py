@@ -84,6 +84,16 @@ def test_port_in_use_is_one_line(tmp_path: Path) -> None:
     assert not (tmp_path / "data").exists()
 
 
+def test_a_damaged_system_folder_is_one_line(tmp_path: Path) -> None:
+    with serving("--data-dir", str(tmp_path / "data")):
+        pass
+    data_file = tmp_path / "data/System/data.pynori"
+    data_file.write_bytes(b"x" * data_file.stat().st_size)
+    code, talk = failing("--url", "http://127.0.0.1:0", "--data-dir", str(tmp_path / "data"))
+    assert code == 1 and talk.count("\n") == 1
+    assert f"{data_file.parent} is damaged" in talk and "docs/disasters.md" in talk
+
+
 def test_bad_settings_are_one_line(tmp_path: Path) -> None:
     """A wrong value ends the start with 78 and one line."""
     code, talk = failing("--ServerUrl=nonsense:x", "--data-dir", str(tmp_path / "data"))

@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Generic, ParamSpec
 
-from pynori_core.base import EngineError
+from pynori_core.base import CorruptError, EngineError
 
 from pynori import limits
 from pynori.cluster.commands import certificates, levels, tokens
@@ -39,7 +39,7 @@ from pynori.cluster.state.shapes import Shapes
 from pynori.cluster.state.sharding import ShardedDatabases
 from pynori.cluster.state.tokens import Tokens
 from pynori.cluster.state.transactions import ClusterWideTransactions
-from pynori.errors import OperationFailed, OutcomeNotKnown
+from pynori.errors import Corrupt, OperationFailed, OutcomeNotKnown
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import ClientTls, only_nodes
 from pynori.runtime.reporting import log
@@ -143,8 +143,12 @@ class ClusterState(Replica):
         trusts_power_cuts: bool = True,
     ) -> ClusterState:
         """Open the state in `directory`, made when it is not there; None: in memory."""
-        store = await asyncio.get_running_loop().run_in_executor(None, Store.open, directory, key)
-        return await cls.over(store, clock, rand, election_ms, probe_ms, directory, operation_ms, trusts_power_cuts)
+        try:
+            store = await asyncio.get_running_loop().run_in_executor(None, Store.open, directory, key)
+            return await cls.over(store, clock, rand, election_ms, probe_ms, directory, operation_ms, trusts_power_cuts)
+        except CorruptError as error:
+            advice = 'See "Replace a lost node" in the manual (docs/disasters.md).'
+            raise Corrupt(f"the cluster's state in {directory} is damaged: {error}. {advice}") from error
 
     @classmethod
     async def over(
