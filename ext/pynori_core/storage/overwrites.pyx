@@ -6,6 +6,7 @@ found in place, so no later write can hide the loss.
 
 The last write to the data file may lie behind the end of an older copy, or behind the place that a slow copy has
 reached. So every write also raises a *write count* in the first page, which a copy replaces before any other page.
+That misses a copy which was still current when it passed the first page, and which a checkpoint then overtakes.
 
 The data file and the seals are read from the cache, which costs a microsecond. They are checked at every commit and
 before every write. A journal is read from the disk, so its checks are spaced out to take a small share of the time.
@@ -16,7 +17,7 @@ only a copy that was both taken and put back within one pause.
 
 from libc.errno cimport EIDRM, ENODATA
 from libc.stdint cimport uint8_t, uint64_t
-from libc.string cimport memcmp, memcpy
+from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport Mutex, atomic_load64, atomic_store64, mutex_init, mutex_lock, mutex_unlock
 
@@ -102,11 +103,15 @@ cdef bint has_write_count(Watch* watch) noexcept nogil:
 
 
 cdef int raise_write_count(Watch* watch) noexcept nogil:
+    """Write a whole sector, since a part of one that a power cut has left unreadable could not be written."""
     cdef uint64_t raised = watch.write_count + 1
+    cdef uint8_t sector[SECTOR_SIZE]
     cdef iovec vector
     cdef int result
-    vector.iov_base = &raised
-    vector.iov_len = sizeof(raised)
+    memset(sector, 0, SECTOR_SIZE)
+    memcpy(sector, &raised, sizeof(raised))
+    vector.iov_base = sector
+    vector.iov_len = SECTOR_SIZE
     result = write_descriptor(watch.descriptor, &vector, 1, WRITE_COUNT_OFFSET)
     if result == 0:
         atomic_store64(&watch.write_count, raised)
