@@ -17,6 +17,7 @@ from pynori.js_syntax.tokens import tokenize
 
 _SCRIPT_SOURCES: Final = {"timeSeries": "TimeSeries", "counters": "Counters"}
 _LINQ_SOURCES: Final = {"docs": "Documents", "timeseries": "TimeSeries", "counters": "Counters"}
+_MAP_CALL: Final = re.compile(r"map\s*\(")
 _TEXTS_CACHED: Final = 256  # Statistics, queries and batches ask about the same indexes again and again.
 
 
@@ -27,8 +28,9 @@ def is_script(text: str) -> bool:
         return True
     if _source_of_linq(text) is not None:
         return False
-    # A script may declare things before it calls `map`, or a function of its own such as `remap`.
-    return any(name.endswith("map") for name in facts_of(text).called_names)
+    # A script may declare things before it calls `map`, or call it by another name. Comments and strings count here,
+    # because stored indexes got their language by this rule.
+    return _MAP_CALL.search(text) is not None
 
 
 @lru_cache(_TEXTS_CACHED)

@@ -6,7 +6,7 @@ import contextlib
 import re
 from bisect import bisect_right
 from dataclasses import dataclass
-from decimal import Decimal
+from decimal import Decimal, InvalidOperation
 from typing import Final
 
 from pynori.errors import CompilationError
@@ -202,7 +202,8 @@ def _number(piece: str) -> int | float | Decimal:
     digits = plain.rstrip("mMdDfFlLuU")
     suffix = plain[len(digits) :].lower()
     if suffix == "m":
-        return Decimal(digits)
+        with contextlib.suppress(InvalidOperation):
+            return Decimal(digits)
     if suffix in ("d", "f"):
         return float(digits)
     if suffix in ("", "l", "u", "ul", "lu"):
