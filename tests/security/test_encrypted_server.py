@@ -318,6 +318,7 @@ def test_keys_in_a_cluster(certificates: Certificates, settings: dict[str, Any])
             await a.server.nodes.add(c.url, "C", is_watcher=True)
             await until(lambda: has_note(b) and c.server.state.records.has("Vault"))
             assert await ok(c, "GET", "/admin/secrets") == {"Keys": []}
+            await refused(a, "Node A: ", "POST", "/admin/secrets/distribute?name=Vault&node=A", OTHER.text().encode())
             await ok(a, "POST", "/admin/secrets/distribute?name=Vault&node=C", OTHER.text().encode())
             await refused(a, "different keys", "PUT", "/admin/databases/node?name=Vault&node=C")
             await ok(a, "POST", "/admin/secrets/distribute?name=Vault&node=A&node=C&overwrite=true", KEY.secret)

@@ -166,7 +166,11 @@ class DatabaseKeys:
 
     async def _ask(self, tag: str, hello: dict[str, Any]) -> str:
         if tag == self._state.node_tag:
-            return _checked(await self._answer(hello), tag)
+            try:
+                answer = await self._answer(hello)
+            except PynoriError as error:
+                answer = {"error": error.message}  # as another node would send it
+            return _checked(answer, tag)
         assert self._state.tls is not None
         url = topology.nodes(self._state.topology)[tag]["url"]
         return _checked(await ask_node(url, OPERATION, hello, only_nodes(self._state.tls)), tag)

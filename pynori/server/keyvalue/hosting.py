@@ -146,8 +146,8 @@ class Hosting:
         self.host.close()
         await self._tasks.cancel()
         await self.links.close()
-        await self.recovery.close()
         await self.disk.close()
+        await self.recovery.close()
         if self.folder is not None and self._has_other_identity and not self._was_used:
             await asyncio.to_thread(shutil.rmtree, self.folder, ignore_errors=True)
 
