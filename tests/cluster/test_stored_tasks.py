@@ -5,7 +5,10 @@ from __future__ import annotations
 import pytest
 
 from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks, disable
+from pynori.server.tasks.external_replication import destination_of, replication_tasks
 from pynori.server.tasks.responsible import responsible_node
+
+ODD_VALUES = [None, "", 0, 5, True, [], ["B"], {"a": 1}]
 
 
 def test_each_common_field_is_read() -> None:
@@ -25,7 +28,7 @@ def test_only_objects_with_an_integer_id_are_tasks_in_whichever_list() -> None:
     assert [(task.id, task.status_id) for task in all_tasks(record)] == [(2, 2), (4, 4)]
 
 
-@pytest.mark.parametrize("odd", [None, "", 0, 5, True, [], ["B"], {"a": 1}])
+@pytest.mark.parametrize("odd", ODD_VALUES)
 def test_a_task_with_odd_fields_is_assigned_like_one_without_a_mentor(odd: object) -> None:
     task = {"TaskId": 1} | dict.fromkeys(("Name", "Disabled", "MentorNode", "PinToMentorNode", "FirstTaskId"), odd)
     assert responsible_node({"Topology": {"Members": ["B", "A"]}, "QueueEtls": [task]}, 1) == "A"
@@ -35,3 +38,25 @@ def test_disabling_keeps_unknown_fields_and_their_order() -> None:
     stored = {"Future": 1, "Disabled": None, "TaskId": 1}
     disable(TaskDefinition(stored))
     assert list(stored.items()) == [("Future", 1), ("Disabled", True), ("TaskId", 1)]
+
+
+def test_two_readings_of_a_replication_give_equal_destinations() -> None:
+    """A link is restarted when its destination differs from the one before."""
+    stored = {"TaskId": 3, "Name": "out", "ConnectionStringName": "to", "Database": "copy"}
+    record = {
+        "ExternalReplications": [stored | {"DelayReplicationFor": "00:00:02"}],
+        "RavenConnectionStrings": {"to": {"TopologyDiscoveryUrls": ["http://b"]}},
+    }
+    first, second = (destination_of(record, replication_tasks(record)[0]) for _ in range(2))
+    assert first == second
+    assert (first.task_id, first.name, first.database, first.delay_ms) == (3, "out", "copy", 2_000)
+    assert first.urls == ("http://b",)
+
+
+@pytest.mark.parametrize("odd", ODD_VALUES)
+def test_a_replication_with_odd_fields_has_no_address_and_no_delay(odd: object) -> None:
+    stored = dict.fromkeys(("TaskId", "Name", "ConnectionStringName", "Database", "DelayReplicationFor"), odd)
+    record = {"ExternalReplications": [None, stored], "RavenConnectionStrings": {}}
+    (task,) = replication_tasks(record)
+    destination = destination_of(record, task)
+    assert (destination.urls, destination.delay_ms) == ((), 0)

@@ -11,15 +11,22 @@ FIRST_ID: Final = "FirstTaskId"  # of an ETL task, which gets a new id with each
 
 
 class TaskDefinition:
-    """What a task has whatever its type. Reading never raises. `stored` is the JSON itself, with all other fields."""
+    """What a task has whatever its type. Reading never raises.
+
+    `stored` is the JSON itself, with all other fields. Each reading makes a new object, so compare `stored` to find
+    out whether a definition has changed.
+    """
 
     def __init__(self, stored: Mapping[str, Any]) -> None:
         self.stored: Final = stored
         self.id: Final = as_integer(stored.get("TaskId"))
         self.name: Final = str(stored.get("Name") or "")
+        self.stored_name: Final = stored.get("Name")  # for responses; version 0.1 has stored values of any type
         self.is_disabled: Final = bool(stored.get("Disabled"))
         self.mentor: Final = str(stored.get("MentorNode") or "")  # the tag of the node that should run it
         self.is_pinned: Final = bool(stored.get("PinToMentorNode"))
+        string_name = stored.get("ConnectionStringName")
+        self.connection_string_name: Final = string_name if isinstance(string_name, str) else None
         # The id under which it has its status. It stays as it is stored, so that all versions form the same keys.
         self.status_id: Final[int] = stored.get(FIRST_ID) or stored.get("TaskId", 0)
 

@@ -152,10 +152,9 @@ def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
 
 def check_versions(state: ClusterState, record: Record) -> None:
     """Raise OperationFailed if a node's version, or a shard, would run a task of this record wrongly or not at all."""
-    for task in record[external_replication.LIST_NAME]:
-        if task.get("PinToMentorNode") or external_replication.delay_ms(task):
-            state.require_upgraded("a delayed or pinned task", Feature.DELAYED_AND_PINNED_TASKS)
-    if any(not task.get("Disabled") for task in tasks_of(record, BACKUP)):
+    if any(task.is_pinned or task.delay_ms for task in external_replication.replication_tasks(record)):
+        state.require_upgraded("a delayed or pinned task", Feature.DELAYED_AND_PINNED_TASKS)
+    if any(not backup.get("Disabled") for backup in tasks_of(record, BACKUP)):
         state.require_upgraded(status.FEATURE, Feature.BACKUP_TASKS)
     if any(not task.get("Disabled") for _, task in etl.etl_tasks(record)):
         state.require_upgraded("ETL tasks", Feature.ETL)

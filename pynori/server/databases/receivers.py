@@ -51,8 +51,8 @@ class Receivers:
         other_tags = [tag for tag in instances(record) if tag != self._state.node_tag]
         if other_tags:
             return [Destination(tag, record["DatabaseName"], (urls.get(tag, ""),)) for tag in other_tags]
-        tasks = record.get(external_replication.LIST_NAME) or ()
-        return [external_replication.destination_of(record, task) for task in tasks if not task.get("Disabled")]
+        tasks = external_replication.replication_tasks(record)
+        return [external_replication.destination_of(record, task) for task in tasks if not task.is_disabled]
 
     def tell_position(self, hello: dict[str, Any]) -> Channel | None:
         """Respond for an instance that is asking too, or return None. Two that start together need each other."""

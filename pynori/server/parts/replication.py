@@ -89,8 +89,8 @@ class DatabaseReplication(Replication, Part):
         ]
         siblings = [tag for tag in group.instances if tag != node]
         receivers = [owner_of(tag) for tag in siblings]
-        for task in record[external_replication.LIST_NAME]:
-            if responsible_node(record, task["TaskId"]) == node:
+        for task in external_replication.replication_tasks(record):
+            if responsible_node(record, task.id) == node:
                 receivers.append(external_replication.destination_of(record, task).owner)
         self._runner.assign(self, external_replication.feeds(self, record))
         wanted += [each.destination for each in self._runner.tasks() if isinstance(each, external_replication.Feed)]

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
+from pynori.cluster.model.stored_json import as_list
+from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.errors import InvalidArgument
 from pynori.parts.runner import Task
 from pynori.replication.outgoing import Destination
@@ -16,10 +18,24 @@ LIST_NAME = "ExternalReplications"  # the field of a record that holds the tasks
 DELAY = "DelayReplicationFor"
 
 
-def delay_ms(task: Mapping[str, Any]) -> int:
-    """The age at which a task sends a change. Version 0.1 has stored any value; what is no duration delays nothing."""
+class ReplicationTask(TaskDefinition):
+    """The definition of an external replication."""
+
+    def __init__(self, stored: Mapping[str, Any]) -> None:
+        super().__init__(stored)
+        self.database: Final = str(stored.get("Database") or "")  # the target, if the connection string names none
+        self.delay_ms: Final = _read_delay_ms(stored)  # the age at which it sends a change
+
+
+def replication_tasks(record: Mapping[str, Any]) -> list[ReplicationTask]:
+    """Return the external replications of a record, enabled or not."""
+    return [ReplicationTask(stored) for stored in as_list(record.get(LIST_NAME)) if isinstance(stored, dict)]
+
+
+def _read_delay_ms(stored: Mapping[str, Any]) -> int:
+    """Return the delay of a task. Version 0.1 has stored any value, and one that is not a duration delays nothing."""
     try:
-        return duration_ms(DELAY, task.get(DELAY))
+        return duration_ms(DELAY, stored.get(DELAY))
     except InvalidArgument:
         return 0
 
@@ -29,16 +45,16 @@ def checked(task: dict[str, Any]) -> dict[str, Any]:
     return {**task, DELAY: timespan_text(duration_ms(DELAY, task.get(DELAY)))}
 
 
-def destination_of(record: Mapping[str, Any], task: Mapping[str, Any]) -> Destination:
+def destination_of(record: Mapping[str, Any], task: ReplicationTask) -> Destination:
     """Where a task sends, as its connection string says; without one there are no addresses."""
-    string = record["RavenConnectionStrings"].get(task.get("ConnectionStringName")) or {}
+    string = record["RavenConnectionStrings"].get(task.connection_string_name) or {}
     return Destination(
-        name=task["Name"],
-        database=string.get("Database") or task.get("Database") or "",
+        name=task.name,
+        database=string.get("Database") or task.database,
         urls=tuple(string.get("TopologyDiscoveryUrls") or ()),
         is_internal=False,
-        task_id=task["TaskId"],
-        delay_ms=delay_ms(task),
+        task_id=task.id,
+        delay_ms=task.delay_ms,
     )
 
 
@@ -61,13 +77,13 @@ class Feed(Task):
 
 def feeds(replication: Replication, record: Mapping[str, Any]) -> list[Feed]:
     """The tasks that are switched on and have an address."""
-    destinations = (destination_of(record, task) for task in record[LIST_NAME] if not task.get("Disabled"))
+    destinations = (destination_of(record, task) for task in replication_tasks(record) if not task.is_disabled)
     return [Feed(replication, each) for each in destinations if each.urls]
 
 
 def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
     """What clients read of a task beside the fields that all types have."""
-    destination = destination_of(record, task)
+    destination = destination_of(record, ReplicationTask(task))
     return {
         "ConnectionStringName": task.get("ConnectionStringName") or "",
         "DestinationDatabase": destination.database,

@@ -17,7 +17,7 @@ from pynori.parts.part import Part
 from pynori.replication.outgoing import OutgoingLink
 from pynori.replication.replication import Replication
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.tasks.external_replication import LIST_NAME
+from pynori.server.tasks.external_replication import replication_tasks
 from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
 
@@ -38,7 +38,7 @@ class ReplicationStandby(Part):
         self._running: asyncio.Task[None] | None = None
 
     def follow(self, record: Record) -> None:
-        ids = [task["TaskId"] for task in record[LIST_NAME]]
+        ids = [task.id for task in replication_tasks(record)]
         self._elsewhere = [id for id in ids if responsible_node(record, id) != self._state.node_tag]
         self._hold()
         if ids and len(instances(record)) > 1:

@@ -50,10 +50,13 @@ class RestoredTask(msgspec.Struct, rename="pascal"):
 
 def tasks_in(record: Record) -> list[tuple[RestoredTask, Mapping[str, Any]]]:
     """The database's own tasks, each with its definition."""
+    rows: list[tuple[str, str, Mapping[str, Any]]]
     rows = [(BACKUP, _backup_addresses(task), task) for task in backup_tasks(record) if not task.get(ORIGIN)]
-    for task in record.get(external_replication.LIST_NAME) or ():
-        target = external_replication.destination_of(record, task)
-        rows.append((REPLICATION, f"{without_users(next(iter(target.urls), ''))}/{target.database}", task))
+    for replication in external_replication.replication_tasks(record):
+        target = external_replication.destination_of(record, replication)
+        rows.append(
+            (REPLICATION, f"{without_users(next(iter(target.urls), ''))}/{target.database}", replication.stored)
+        )
     rows += [(kind.name, kind.address(kind.connection_string(record, task)), task) for kind, task in etl_tasks(record)]
     return [
         (RestoredTask(task["TaskId"], task["Name"], kind, to, "it is disabled" if task.get("Disabled") else None), task)
