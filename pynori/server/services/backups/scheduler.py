@@ -213,7 +213,7 @@ class Backups(Service):
 
     def _state_changed(self, changed: Changed) -> None:
         for table, key in changed:
-            if table in ("records", STATUSES):
+            if table == STATUSES:
                 self._due_at.pop(key, None)
             if table == "records":
                 self._read_plans(key)
@@ -235,6 +235,7 @@ class Backups(Service):
 
     def _read_plans(self, key: str) -> None:
         records, before = self._state.records, self._plans.pop(key, {})
+        self._due_at.pop(key, None)
         is_leading = records.has(key) and leading_group(self._state, key).lower() == key
         tasks = backup_tasks(records.shared(key)) if is_leading and not records.is_disabled(key) else ()
         for task in tasks:
