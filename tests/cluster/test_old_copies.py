@@ -345,6 +345,10 @@ def test_marks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert read_mark(folder).origin is Origin.COPIED
     write_mark(folder, is_old=True)
     assert read_mark(folder).origin is Origin.COPIED
+    with monkeypatch.context() as power_cut:
+        power_cut.setattr(folder_marks, "boot_id", lambda folder: "another boot")
+        next(folder.glob("origin.seal.*")).unlink()
+        assert read_mark(folder).origin is Origin.COPIED
     (folder / folder_marks.RECORD).write_bytes(b"")
     assert read_mark(folder).origin is Origin.REBOOTED
 

@@ -2,8 +2,8 @@
 
 Such a node has no marks left, and starts as a new cluster of one. It would tell the clients of its former cluster that
 no key or document exists, and would grant their locks again. The only evidence is that its former peers keep dialling
-its address as that of a member. That is a *claim*. A claimed node serves no keys, creates no first database and adds
-no other nodes.
+its address as that of a member. That is a *claim*. A claimed node serves no keys. Unless it has a database already, it
+also refuses to create one and to add other nodes.
 
 The peers may go down too, so their silence does not end a claim. It is stored in a file, until the node joins a
 cluster or an operator deletes the file.

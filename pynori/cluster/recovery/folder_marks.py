@@ -10,8 +10,8 @@ birth times of files. It consists of two files:
 
 A mark cannot show the rollback of a file system without a reboot; `high_water.py` does that.
 
-Marks are not synced. A power cut may damage one, which then reads as REBOOTED, and that is true after a power cut.
-All functions block. TABLES.md of the cluster has the format.
+A mark of current files is not synced. A power cut may damage it, and it then reads as REBOOTED, which is true. A mark
+of old files is synced, because it says more than that. All functions block. TABLES.md of the cluster has the format.
 """
 
 from __future__ import annotations
@@ -77,6 +77,8 @@ def read_mark(folder: Path) -> FolderMark:
 
 
 def _find_origin(folder: Path, record: _Record) -> Origin:
+    if not record.files:
+        return Origin.COPIED  # They were marked as old.
     fingerprint = _fingerprint(folder, record.seal)
     has_rebooted = record.boot != boot_id(folder)
     if not fingerprint:
@@ -97,7 +99,11 @@ def write_mark(folder: Path, group: str = "", *, is_old: bool = False) -> None:
         fingerprint = [] if is_old else _fingerprint(folder, seal)
         new_record = folder / f"{RECORD}.new"
         new_record.write_bytes(msgspec.json.encode(_Record(boot_id(folder), seal, fingerprint, group)))
+        if is_old:
+            _sync_file(new_record)
         new_record.rename(folder / RECORD)
+        if is_old:
+            sync_directory(folder)
 
         for earlier_seal in earlier_seals:
             earlier_seal.unlink()
@@ -118,6 +124,11 @@ def boot_id(folder: Path) -> str:
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
     except OSError:
         return ""
+
+
+def _sync_file(path: Path) -> None:
+    with path.open("rb") as file:
+        os.fsync(file.fileno())
 
 
 def _seal_path(folder: Path, seal: int) -> Path:

@@ -74,7 +74,7 @@ class StateRecovery:
         elif self._age is FileAge.REBOOTED:
             driver.guard.begin_after_reboot(_now() + limits.REBOOT_VOTE_WAIT_MS / 1_000)
         elif evidence.proves_rollback(driver.applied_index):
-            # The high-water mark is about to be overwritten, so the folder's mark has to take over the proof.
+            # A reboot would erase the high-water mark, so the folder's mark gets the proof too.
             driver.guard.begin_for_old_files()
             self.record_guard_change()
         else:
@@ -109,9 +109,13 @@ class StateRecovery:
             self.note_applied_index()
 
     def note_applied_index(self) -> None:
-        """Update the high-water mark. A node that is alone needs none, since it has promised nothing to others."""
+        """Update the high-water mark. A node that is alone needs none, since it has promised nothing to others.
+
+        While the guard is active, the mark of the last run stays. It may be the only proof of a rollback, if the disk
+        has refused the folder's mark.
+        """
         driver = self._node.driver
-        if self._high_water is not None and not driver.is_alone:
+        if self._high_water is not None and not driver.is_alone and not driver.guard.is_active:
             self._high_water.note(driver.applied_index)
 
     # ------------------------------------------------------------ the peers

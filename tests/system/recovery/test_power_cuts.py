@@ -13,7 +13,7 @@ import pytest
 
 from pynori import limits
 from pynori.cluster.consensus.vote_guard import UNCONFIRMED_TERMS
-from pynori.cluster.recovery import folder_marks
+from pynori.cluster.recovery import folder_marks, state_recovery
 from pynori.cluster.recovery.high_water import HighWater
 from pynori.cluster.state import cluster_state
 from pynori.runtime.reporting.problems import Severity
@@ -131,6 +131,22 @@ def test_a_power_cut_is_not_trusted_while_the_missing_node_is_older(tmp_path, mo
         await asyncio.gather(a.start(), b.start())
         await until(lambda: all("Node C may have later" in str(node.server.databases.problems()) for node in (a, b)))
         assert a.state.driver.resume_voting() and a.state.driver.term > UNCONFIRMED_TERMS
+
+    run(tmp_path, steps)
+
+
+def test_a_restart_keeps_the_proof_of_a_rollback_that_the_disk_has_refused_to_store(tmp_path, monkeypatch):
+    async def steps(cluster):
+        a, b, c = await cluster.of(3)
+        owner, applied_index = str(b.state.driver.node_id), b.state.driver.applied_index
+        for node in (a, b, c):
+            await cluster.stop(node)
+        HighWater(b.directory / "System", owner).note(applied_index + 100)
+        monkeypatch.setattr(state_recovery, "write_mark", lambda folder, is_old: None)
+        for _ in range(2):
+            await b.start()
+            assert b.state.driver.guard.is_active
+            await b.stop()
 
     run(tmp_path, steps)
 
