@@ -1,4 +1,7 @@
-"""Checks of the arguments of key-value calls. What has passed them can be applied by every replica."""
+"""Validates the arguments of key-value calls, so that every replica can apply a command that reaches the log.
+
+The `check_*` functions raise InvalidArgument or LimitExceeded.
+"""
 
 from __future__ import annotations
 
@@ -16,6 +19,7 @@ _LEASE_END = 2**63
 
 
 def seconds_of(timeout_ms: float) -> float:
+    """Convert a caller's timeout to seconds, capped at KV_TIMEOUT_MS_MAX. A timeout of 0 selects the default."""
     return min(timeout_ms, limits.KV_TIMEOUT_MS_MAX) / 1_000 if timeout_ms > 0 else _CALL_S
 
 
@@ -33,7 +37,7 @@ def bad_key(key: bytes) -> PynoriError:
 
 
 def refusal_of(put: Put) -> PynoriError | None:
-    """Return what is wrong with a put or a delete of a hashed key, if anything."""
+    """Return the error for an invalid put or delete of a hashed key, or None if it is valid."""
     key, value, ttl_ms, if_match, idempotency_key = put
     try:
         check_put(key, value, ttl_ms)

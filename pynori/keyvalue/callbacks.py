@@ -1,4 +1,9 @@
-"""What the engine of `pynori_core.keyvalue` hands over to Python: everything that is not on the steady path."""
+"""The interface through which the engine of `pynori_core.keyvalue` calls Python.
+
+The engine itself appends, commits, applies and reads while a shard has a working leader. It calls back for everything
+else, such as a missing leader, logs that differ, a lost frame or a failed disk. A *frame* is one network message to a
+peer, and consists of *records*, each of which concerns one shard. DESIGN.md describes both sides.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +26,7 @@ class Callbacks(Protocol):
         """Load a shard at its first use, and put it into `Engine.groups`."""
 
     def follow(self, group: Group, peer: Peer, term: int) -> bool:
-        """Hear a peer that speaks as the leader of a term, and return whether its record is to be taken."""
+        """Handle a peer that acts as the leader of `term`. Return whether the engine should process its record."""
 
     def reject_append(self, group: Group, previous_index: int, previous_term: int) -> None:
         """Tell the leader that this log lacks the entry before its append."""
@@ -30,7 +35,7 @@ class Callbacks(Protocol):
         """Remove the entries from an index on. They are not committed, and the leader has others."""
 
     def needs_snapshot(self, follower: Follower) -> None:
-        """Arrange a snapshot for a follower, now paused, whose next entry the log has lost to truncation."""
+        """Arrange a snapshot for a follower whose next entry has been truncated. The engine has paused the follower."""
 
     def apply_change(self, group: Group, entry: bytes) -> None:
         """Put a committed change of the membership into effect."""
@@ -53,7 +58,10 @@ class Callbacks(Protocol):
         """Look for a leader, although no call waits for one."""
 
     def admit(self, group: Group, call: Call) -> bool:
-        """Return whether the leader appends a write that is repeated or restricted. If not, take care of the call."""
+        """Decide whether the leader appends a write that is a retry, or that arrives while writes are restricted.
+
+        If the result is False, this method has taken over the call, and completes, fails or redirects it.
+        """
 
     def redirect(self, group: Group, call: Call, is_void: bool) -> None:
         """Give a call back to the node that made it. `is_void` says that this attempt has certainly had no effect."""
@@ -65,7 +73,7 @@ class Callbacks(Protocol):
         """Return the outcome of a question about the members, for which a quorum has confirmed the term."""
 
     def query_failed(self, group: Group, call: Call, error: Exception) -> None:
-        """Repeat a query that has to wait for the device, or fail it."""
+        """Handle an exception of a query: repeat the query if it only had to wait for the disk, or else fail it."""
 
     def fail(self, call: Call, error: Exception) -> None:
         """End a call with an error."""
@@ -76,12 +84,12 @@ class Callbacks(Protocol):
     # ------------------------------------------------------------ peers
 
     def meet(self, peer: Peer, session: int) -> None:
-        """Switch to the positions of another process of a peer, from which a frame has come."""
+        """Switch to a peer's new session, because a frame has come from a different process than the last one."""
 
     def repair(self, peer: Peer, is_restarted: bool, is_heard: bool) -> None:
-        """Repeat what is open with a peer that has restarted or come back, or with which a frame was lost.
+        """Resend everything unacknowledged to a peer that has restarted or come back, or after a frame was lost.
 
-        `is_heard` says that its frame has a new echo, so both directions work.
+        `is_heard` means that the peer's frame confirms a new frame of ours, so both directions of the link work.
         """
 
     def take_message(self, peer: Peer, shard: int, data: bytes) -> None:
@@ -91,7 +99,7 @@ class Callbacks(Protocol):
         """Act on new flags of a peer."""
 
     def entries_dropped(self, peer: Peer) -> None:
-        """Remember to report a gap to a leader whose entries were dropped while the disk took none."""
+        """Note that a leader's entries were dropped while the disk was stalled, so that it is asked to resend them."""
 
     # ------------------------------------------------------------ the disk and the timer
 

@@ -1,4 +1,9 @@
-"""The bytes of the commands, queries and outcomes of the state machine of keys. See FORMAT.md."""
+"""The encoding of the commands, queries and outcomes of the key-value state machine. See FORMAT.md.
+
+A *command* is a write, and is stored in a log entry. A *query* is a read, and does not enter the log. An *outcome* is
+the result of either. Puts, deletes and gets of hashed keys, and the steps of a restore, have fixed binary layouts. The
+other commands and queries are MessagePack arrays, which the structs below define.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +57,10 @@ def unpack_outcome(data: bytes) -> Outcome:
 
 
 class Condition(msgspec.Struct, array_like=True, gc=False):
-    """All that is set must hold. The version (0, 0) means that the key does not exist."""
+    """A precondition of a transaction on one key. Every field that is set must hold.
+
+    The version (0, 0) requires that the key does not exist.
+    """
 
     key: bytes
     version: tuple[int, int] | None = None
@@ -78,7 +86,11 @@ class Command(msgspec.Struct, array_like=True, gc=False):
 
 
 class Transaction(Command, tag=1):
-    """With `is_partial`, it deletes as much of its one prefix as it may, beginning after `start_after`."""
+    """Conditions, puts and deletions that are applied atomically. `prefixes` deletes all keys with those prefixes.
+
+    With `is_partial`, the transaction has a single prefix, and deletes as many of its keys after `start_after` as the
+    limits allow, instead of failing when there are too many.
+    """
 
     conditions: list[Condition] = []
     puts: list[Write] = []
@@ -102,7 +114,10 @@ class RevokeLease(Command, tag=4):
 
 
 class AcquireLock(Command, tag=5):
-    """`holder` is a number that the client has drawn. A renewal neither takes a free lock nor waits."""
+    """Takes or renews a lock. `holder` is a random number with which the client identifies itself.
+
+    A renewal neither takes a free lock nor joins the queue.
+    """
 
     key: bytes
     holder: int
@@ -125,11 +140,11 @@ class _Query(msgspec.Struct, array_like=True):
 
 
 class PositionQuery(_Query, tag=1):
-    """The applied index."""
+    """Asks for the shard's applied index."""
 
 
 class ScanQuery(_Query, tag=2):
-    """Up to `count` keys and about `size_bytes`. Values above `value_size_bytes` are left out."""
+    """Asks for up to `count` keys, and about `size_bytes` in all. Values above `value_size_bytes` are left out."""
 
     prefix: bytes
     after: bytes | None
@@ -140,7 +155,10 @@ class ScanQuery(_Query, tag=2):
 
 
 class ChangesQuery(_Query, tag=3):
-    """With a term, the entry at `after` must have it. Version 0.2.0 ignores the term."""
+    """Asks for the changes to keys with `prefix` after the log index `after`.
+
+    If `term` is not 0, the entry at `after` must have that term. Version 0.2.0 ignores the term.
+    """
 
     after: Number
     prefix: bytes
@@ -148,21 +166,21 @@ class ChangesQuery(_Query, tag=3):
 
 
 class ExportQuery(_Query, tag=4):
-    """A part of an export; without a number, its end."""
+    """Asks for the part `number` of the export with the id `export`. A `number` of None ends the export."""
 
     export: Number
     number: Number | None
 
 
 class ReadQuery(_Query, tag=5):
-    """Several keys of a namespace at one instant."""
+    """Asks for several keys of a namespace, as of one instant."""
 
     namespace: bytes
     keys: list[bytes]
 
 
 class ListQuery(_Query, tag=6):
-    """A page of a namespace, as the encoded entries of a gRPC response."""
+    """Asks for a page of a namespace, already encoded as the entries of a gRPC response."""
 
     namespace: bytes
     prefix: bytes

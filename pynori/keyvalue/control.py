@@ -1,8 +1,15 @@
 """The Python side of a node's shards: the engine's callbacks, the one timer, and the detection of failed peers.
 
-A peer is alive while it echoes what it is sent. Nothing is sent to an idle peer, so idle nodes exchange no frames; SWIM
-or the next call finds out that one has died. When a peer goes down, comes back or has missed a frame, all groups that
-share it are looked at once. No group needs a timer of its own for that.
+`Control` creates the parts of a host (`Roles`, `Elections` and so on), and passes each callback of the engine, and each
+message of a peer, to the part that handles it.
+
+One timer drives all groups. While there is work it fires a *tick* several times per election timeout. Less urgent work
+is done in a *sweep*, every SHARD_SWEEP_MS, which also runs while the node is idle.
+
+Each frame *echoes* the position of the last frame that its sender has received, and a peer counts as alive while it
+echoes what it is sent. Nothing is sent to an idle peer, so idle nodes exchange no frames; SWIM or the next call finds
+out that one has died. When a peer goes down, comes back or has missed a frame, all groups that share it are visited at
+once. No group needs a timer of its own for that.
 """
 
 from __future__ import annotations
@@ -43,6 +50,7 @@ class Control(Callbacks):
     """Connects the parts of a host. `Callbacks` documents the methods that the engine calls."""
 
     def start(self, node: Node, earlier_shards: Mapping[int, int]) -> None:
+        """Create the parts of the host, greet the peers and start the timer. `Host` explains `earlier_shards`."""
         self.node, self._engine = node, node.engine
         self.replicas = replicas = Replicas(node)
         self.routing = routing = Routing(node)
@@ -96,8 +104,8 @@ class Control(Callbacks):
 
     def follow(self, group: Group, peer: Peer, term: int) -> bool:
         if self._is_unknown(group.shard):
-            # This node may be a founder. Were it to answer as a blank replica, it would get a snapshot in place of the
-            # log, which watches need from its first entry on.
+            # This node may be a founder. If it responded as a blank replica, it would get a snapshot in place of the
+            # log, and watches need the log from its first entry on.
             self._early_leaders[group.shard] = peer
             return False
         return self.roles.follow(group, peer, term)
@@ -186,7 +194,7 @@ class Control(Callbacks):
         self._review_followers()
 
     def _review_followers(self) -> None:
-        """Let the leaders here decide again which followers they spare, if the health of a node has changed."""
+        """If a node's health has changed, have the leaders here reconsider which followers are sent no entries."""
         node = self.node
         health = {peer.id: (is_healthy(peer), bool(peer.flags & IS_LOW)) for peer in node.peers.values()}
         health[node.id] = (not node.is_sick, bool(node.low_disk))
@@ -209,7 +217,7 @@ class Control(Callbacks):
             del sessions[next(iter(sessions))]
 
     def repair(self, peer: Peer, is_restarted: bool, is_heard: bool) -> None:
-        """A peer has restarted or come back, or a frame was lost in either direction: repeat what is open."""
+        """Resend everything unacknowledged, because a peer has restarted or come back, or a frame was lost."""
         node, engine = self.node, self._engine
         if is_restarted:
             node.changed_at[peer.id] = node.loop.time()
@@ -232,6 +240,7 @@ class Control(Callbacks):
         self.routing.resend(peer)
 
     def _repair_lead(self, group: Group, peer: Peer, must_probe: bool) -> None:
+        """Bring a peer up to date in one group that this node leads, with a hint, a probe or a heartbeat."""
         follower = self.roles.follower(group, peer.id)
         if follower is None or not follower.is_voter:
             self.node.tell(peer, group.shard, self.node.hint(group.shard))
@@ -291,10 +300,11 @@ class Control(Callbacks):
                 self.watches.changed(message.shards)
 
     def _is_unknown(self, shard: int) -> bool:
+        """Return whether this node has neither heard of the shard's founders nor stored a replica of it."""
         return not self.node.placement.founders[shard] and shard not in self.replicas.records
 
     def take_early(self) -> None:
-        """Process the messages that arrived before their shard's founders were known here, and that now are.
+        """Process the messages that were held back because their shard's founders were unknown, if they are known now.
 
         Other nodes may hear of the founders a moment earlier, and should not have to ask again.
         """
@@ -305,7 +315,7 @@ class Control(Callbacks):
             self.node.tell(self._early_leaders.pop(shard), shard, messages.Wake(False))
 
     def wake(self) -> None:
-        """There is work, so the timer runs at its fast rate."""
+        """Switch the timer to its fast rate, because there is work to do."""
         if not self._engine.is_ticking and not self.is_closed:
             self._engine.is_ticking = True
             self._ticked_at = self.node.loop.time()
@@ -337,6 +347,7 @@ class Control(Callbacks):
                 self.roles.take_hint(peer, group.shard, messages.Hint(0, group.term, 0))
 
     def _ask_again(self) -> None:
+        """Ask all voters to confirm the term, in each group that has reads waiting for a confirmation."""
         for group in self.node.groups.values():
             if group.reads:
                 self._engine.ask_all(group)
@@ -351,13 +362,14 @@ class Control(Callbacks):
             if peer.is_down or not peer.waiting_since:
                 continue
             is_busy = True
-            if now - self._ticked_at > node.election_s / 2:  # this node has stood still, and has not read its input
+            # This process was paused, so it has not read the peer's frames.
+            if now - self._ticked_at > node.election_s / 2:
                 peer.waiting_since = now
             elif now - peer.waiting_since > node.election_s:
                 self.lose(peer)
             elif now - peer.waiting_since > 1.5 * node.tick_s:
                 peer.is_late = True
-                self._engine.notify(peer, True)  # which shows it the gap, if a frame was lost
+                self._engine.notify(peer, True)  # If a frame was lost, this one lets the peer notice the gap.
         return is_busy
 
     # ------------------------------------------------------------ time
@@ -368,6 +380,7 @@ class Control(Callbacks):
         self._timer = self.node.loop.call_later(delay_s, self._tick)
 
     def _tick(self) -> None:
+        """Do the periodic work of all parts, and slow the timer down to the rate of sweeps if nothing is pending."""
         node, engine, now = self.node, self._engine, self.node.loop.time()
         engine.is_ticking = True
         self._timer = None
@@ -402,6 +415,7 @@ class Control(Callbacks):
             self._arm(self._sweep_s)
 
     def _sweep(self, now: float) -> None:
+        """Do the less urgent periodic work. Every SHARD_SLOW_SWEEPS sweeps, this also visits every open group."""
         node = self.node
         self._sweeps += 1
         is_slow_due = self._sweeps % limits.SHARD_SLOW_SWEEPS == 0
@@ -448,7 +462,8 @@ class Control(Callbacks):
         engine.wall_offset = wall_ms - int(node.loop.time() * 1_000) if wall_ms else 0
         if was_known or not wall_ms:
             return
-        # What was stored without a time of day could not count an outage, and elections may have waited for it.
+        # The time of day has just become known. Elections that waited for it can go ahead. Progress that was stored
+        # without it cannot measure an outage after a restart, so store that again.
         for shard, search in node.searches.items():
             if (group := node.groups[shard]).stored_wall_offset:
                 search.at = min(search.at, node.loop.time() + node.rank(group) * node.election_s / 4)
@@ -472,6 +487,7 @@ class Control(Callbacks):
             self.write_failed(DiskError(f"the disk of node {name} has not finished a sync for {seconds} seconds"))
 
     def _synced(self, error: EngineError | None) -> None:
+        """Handle the end of a sync. `error` is None if it has succeeded."""
         if self.is_closed:
             return
         self._syncing_s = 0.0
@@ -487,7 +503,7 @@ class Control(Callbacks):
             self.flags_changed()
 
     def _recover(self) -> None:
-        """Try again what has failed."""
+        """Retry a failed write or sync, and resume the halted groups once the disk works again."""
         node = self.node
         if self.is_broken:
             return

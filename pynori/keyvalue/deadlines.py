@@ -1,4 +1,9 @@
-"""Lets shard time pass in the log, for a state machine that waits for it: the leader appends an empty entry."""
+"""Makes keys expire on time in shards that get no writes.
+
+The state machine has no clock. It sees only the shard time of the entries that it applies, and deletes expired keys
+when it applies an empty entry. `Machine.due` has, for each shard, the shard time of its next expiration. Once that time
+has come, the leader appends an empty entry.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +16,14 @@ from pynori.keyvalue.node import Node
 class Deadlines:
     def __init__(self, node: Node) -> None:
         self._node, self._engine = node, node.engine
-        self._entries: dict[int, tuple[int, int, int]] = {}  # by shard: term, index and shard time of the last one
+        self._entries: dict[int, tuple[int, int, int]] = {}  # by shard: term, index and time of its last empty entry
         self._stored_at = node.loop.time()
 
     def tick(self, now: float) -> bool:
-        """Returns whether an entry was appended. A shard gets one in SHARD_EXPIRY_MS, unless that has left work."""
+        """Append an empty entry to each shard that this node leads and that is due. Return whether there was one.
+
+        A shard gets at most one such entry in SHARD_EXPIRY_MS, unless the last one has left expired keys behind.
+        """
         node, engine, now_ms, has_appended = self._node, self._engine, int(now * 1_000), False
         for shard, due in node.machine.due.items() if not engine.is_stalled else ():
             group = node.groups[shard]
@@ -30,7 +38,7 @@ class Deadlines:
         return has_appended
 
     def sweep(self, now: float) -> None:
-        """Store the shard times now and then, so that a start without a trusted clock loses little of them."""
+        """Store the shard times periodically, so that they go back only a little at a start without a trusted clock."""
         if now - self._stored_at > limits.SHARD_TIME_STORE_MS / 1_000:
             self._stored_at = now
             for shard in self._node.machine.due:

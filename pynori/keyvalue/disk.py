@@ -26,11 +26,15 @@ from pynori.runtime.files.replacement import finish_replacement
 from pynori.security.keys import Key
 
 _ROUND_KEY = b"sync"
-_PRESSURE_STALL = 1_000
+_PRESSURE_STALL = 1_000  # the value of `Syncs.pressure` at which compaction is so far behind that writes must stop
 
 
 class LsmDisk:
-    """round_number: of the last durable sync; it rises across restarts. `on_durable` hears each before the host."""
+    """Implements the `Disk` protocol of `types.py`, which documents its methods.
+
+    `round_number` counts the syncs that have become durable, and keeps rising across restarts. `on_durable` is called
+    with each new number before the host is told of the sync.
+    """
 
     def __init__(self, env: Env, lsm: Stores) -> None:
         self.env, self.lsm = env, lsm
@@ -48,9 +52,9 @@ class LsmDisk:
 
     @classmethod
     def open(cls, directory: Path | None, key: Key | None = None, **options: int) -> LsmDisk:
-        """Open the stores in `directory`, or create them; None: in memory. options: of `Stores`. Blocks.
+        """Open or create the stores in `directory`, or in memory if it is None. Blocks.
 
-        With a key, files that are in the clear are first replaced with an encrypted copy.
+        `options` are passed to `Stores`. With a key, unencrypted files are first replaced with an encrypted copy.
         """
         if directory is not None and directory.exists():
             finish_replacement(directory)
@@ -86,6 +90,7 @@ class LsmDisk:
         self.syncs.start(position)
 
     def _woken(self) -> None:
+        """Report a finished sync to the listener, with a delay that grows as compaction falls behind."""
         assert self._loop is not None
         os.eventfd_read(self._descriptor)
         if (failure := self.syncs.take_failure()) is not None:
@@ -108,7 +113,7 @@ class LsmDisk:
             self._warming.discard(future)
             if future.cancelled() or self._is_closed:
                 return
-            future.exception()  # `then` meets it again
+            future.exception()  # Discard any error here. `then` repeats the read, and gets the error itself.
             peek, self.peek = self.peek, partial(self.lsm.get)
             try:
                 then()
@@ -124,7 +129,7 @@ class LsmDisk:
         return self.lsm.scan(store, start, end, reverse=reverse)
 
     async def close(self) -> None:
-        """After its host is closed."""
+        """Close the files. The host must have been closed first."""
         if self._is_closed:
             return
         self._is_closed = True
@@ -138,11 +143,12 @@ class LsmDisk:
         self.syncs.close()
         os.close(self._descriptor)
         for each in (self.lsm, self.env):
-            with contextlib.suppress(DiskError, DiskFull, Poisoned, UnknownOutcome):  # what was promised is durable
+            with contextlib.suppress(DiskError, DiskFull, Poisoned, UnknownOutcome):  # acknowledged writes are synced
                 each.close()
 
 
 def _copy(directory: Path, copy: Path, key: Key) -> None:
+    """Copy all stores in `directory` to a new environment in `copy`, which is encrypted with `key`."""
     with (
         Env.open(str(directory)) as old_env,
         Stores(old_env) as old,

@@ -1,10 +1,14 @@
-"""Finding a leader for a group, and electing one by the Raft core.
+"""Finds the leader of a group, and holds an election if there is none.
 
-A group has no election timer. It looks for a leader when a call needs one, when the leader's node is taken for dead,
-and when it hears that the leader has stepped down. A node of the core exists only for one vote or one campaign: it is
-made from the group, and gives term, vote and the result back to it.
+A group has no election timer. It starts a *search* for a leader when a call needs one, when the leader's node is
+presumed dead, and when it hears that the leader has stepped down. In each step of a search, the node campaigns
+(*stands*) if it may, and sends `Wake` messages to ask other nodes who leads.
 
-A pre-vote is ignored while the leader's *node* is heard, so a node with a bad link does not depose a busy leader.
+Votes are decided by the *core*, the Raft implementation in `pynori.cluster.raft`. An instance of it exists only for one
+vote or one campaign. It is built from the group's state, and the term, the vote and the result are copied back.
+
+A pre-vote is ignored while frames arrive from the leader's *node*, so a node with a bad link does not depose a busy
+leader.
 """
 
 from __future__ import annotations
@@ -69,7 +73,7 @@ class Elections:
         self._node, self._engine, self._replicas = node, node.engine, replicas
         self._routing, self._roles, self._recovery = routing, roles, recovery
         self._snapshots = snapshots
-        self._asked: dict[int, tuple[int, float]] = {}  # by shard: who cannot find the leader, and since when
+        self._asked: dict[int, tuple[int, float]] = {}  # by shard: the node that asks who leads, and since when
         self._options = Options(node.id, lambda bound: 0, pre_vote=True)
         self._campaigns: dict[int, _Campaign] = {}
         self._is_scheduled = False
@@ -84,7 +88,7 @@ class Elections:
             self._node.loop.call_soon(self.search)
 
     def search(self) -> None:
-        """Take the steps that are due."""
+        """Take the next step of each search that is due, and end the searches that have found a leader."""
         node, now, count = self._node, self._node.loop.time(), 0
         self._is_scheduled = False
         self._engine.touch(None)  # the ticks must run
@@ -128,6 +132,7 @@ class Elections:
             node.tell(node.peer(node_id), shard, Wake(True))
 
     def _may_stand(self, group: Group) -> bool:
+        """Return whether this node may campaign for the leadership of a group."""
         node = self._node
         if group.is_halted or self._engine.is_stalled or node.is_leaving or group.shard in self._recovery.guards:
             return False
@@ -136,12 +141,13 @@ class Elections:
         return node.id in group.membership.voters and group.applied == group.commit
 
     def take_wake(self, peer: Peer, shard: int, wake: Wake) -> None:
+        """Tell a peer who leads a shard. If the peer needs a leader and this node is a voter, start a search too."""
         node, hint = self._node, self._node.hint(shard)
         if hint.leader == node.id:
             self._show_lead(node.groups[shard], peer)
             return
         node.tell(peer, shard, hint)
-        if hint.leader == peer.id:  # a leader would not ask
+        if hint.leader == peer.id:  # The peer is no longer the leader, or it would not ask.
             self._roles.take_hint(peer, shard, Hint(0, hint.term, 0))
         elif hint.leader and wake.needs_leader:
             node.tell(node.peer(hint.leader), shard, Wake(False))
@@ -166,16 +172,18 @@ class Elections:
                 node.tell(group.leader, shard, Take(group.term))
 
     def _show_lead(self, group: Group, peer: Peer) -> None:
+        """Tell a peer that this node leads, and if it is a follower, check whether its log is up to date."""
         self._node.tell(peer, group.shard, self._node.hint(group.shard))
         follower = self._roles.follower(group, peer.id)
         if follower is not None and not follower.is_paused:
-            self._engine.send_append(follower, 0)  # which it refuses if it has missed something
+            self._engine.send_append(follower, 0)  # The follower rejects this empty append if it lacks entries.
         elif follower is not None and not self._snapshots.has(follower):
             self._roles.probe(follower)
 
     # ------------------------------------------------------------ votes
 
     def take_ballot(self, group: Group, peer: Peer, ballot: Ballot) -> None:
+        """Handle a request for a vote or a pre-vote, or the response to one. Raise ValueError if it is malformed."""
         message = decode_message(ballot.message)
         if (
             message.kind not in _REQUESTS + _RESPONSES
@@ -192,7 +200,10 @@ class Elections:
             self._run(group, self._core(group), message)
 
     def _is_led(self, group: Group, candidate: Peer) -> bool:
-        """Whether a pre-vote is to be ignored. The candidate is then told who leads."""
+        """Return whether a pre-vote should be ignored, because the group still has a live leader.
+
+        If this node is the leader, it tells the candidate so.
+        """
         node, leader = self._node, group.leader
         if group.is_leader:
             self._show_lead(group, candidate)
@@ -227,7 +238,7 @@ class Elections:
         return raft
 
     def _run(self, group: Group, raft: RaftState, message: Message) -> None:
-        """One step of the core, and what follows from it."""
+        """Pass one message to the core, copy the resulting state into the group, and send the core's messages."""
         node, shard = self._node, group.shard
         step(raft, message)
         outgoing = [

@@ -1,7 +1,7 @@
-"""The events that watches get, read from the log of a shard. See FORMAT.md.
+"""Reconstructs the events that watches deliver from the log of a shard. See FORMAT.md.
 
-An entry and its outcome show most of them. The others, such as the keys of a prefix that was deleted, are stored beside
-the entry when it is applied.
+Most changes can be derived from a log entry and its stored outcome. The others, such as the keys that the deletion of a
+prefix has removed, are stored beside the entry when it is applied, under `changes_key`.
 """
 
 from __future__ import annotations
@@ -27,7 +27,11 @@ def changes_key(index: int) -> bytes:
 
 
 def read_events(engine: Engine, disk: Disk, group: Group, query: ChangesQuery) -> bytes:
-    """Return the index up to which applied entries were read, whether more follow, and their events."""
+    """Read the events after `query.after`, up to about SHARD_PART_SIZE_BYTES of entries.
+
+    The encoded result has the index of the last entry that was read, whether more applied entries follow, and the
+    events. Raises HistoryGone if the next entry has been truncated, or is a restore that replaced all keys.
+    """
     if query.after < group.before:
         raise HistoryGone(
             f"the changes of shard {group.shard} after index {query.after} are no longer kept; the oldest is"
@@ -77,7 +81,11 @@ def _changes_of(disk: Disk, group: Group, index: int, entry: bytes) -> list[Chan
 
 
 def _shown_puts(index: int, entry: bytes, outcome: bytes | None) -> list[Change]:
-    """Return the puts of a transaction, unless it has failed or repeats an earlier one, whose outcome it then has."""
+    """Return the puts that a transaction's entry has made, or nothing for any other command.
+
+    A transaction that failed has made none. Neither has a repetition under the same idempotency key, which is
+    recognized by an outcome that has the index of the first attempt.
+    """
     if outcome is not None:
         status, _, applied_index = OUTCOME.unpack_from(outcome)
         if status != FOUND or applied_index != index:

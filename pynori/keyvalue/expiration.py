@@ -1,4 +1,9 @@
-"""What an empty entry does: it deletes the keys, leases and tickets whose shard time has come, a bounded number."""
+"""Deletes expired keys, leases and tickets of lock queues. This is what applying an empty log entry does.
+
+Each table of a shard has an *expiry index*, which lists the names of its records in the order in which they expire. One
+entry deletes a bounded number of them. If more are due, `draft.due` stays in the past, and the leader appends another
+empty entry (`deadlines.py`).
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ from pynori.keyvalue.records import (
 
 
 def expire(draft: Draft) -> list[bytes]:
-    """Delete what has expired, and set `draft.due` to the next such time. Return the hashed keys among it."""
+    """Delete what has expired, and set `draft.due` to the next expiration. Return the hashed keys that were deleted."""
     since = draft.due
     draft.due = 0
     expired_keys = []

@@ -1,4 +1,8 @@
-"""The export of one shard as of one instant, and its replacement by such parts. Both work from any node."""
+"""Exports one shard as of one instant, and restores a shard from such an export. Both work from any node.
+
+An export is a sequence of *parts* of bounded size (`parts.py`). `Export` fetches them from the leader with queries.
+`Restore` sends them through the log, so that every replica gets them.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ _WAIT_S = limits.KV_TIMEOUT_MS_MAX / 1_000
 
 
 class Export:
-    """Delivers one part for each call of `next`, and None after the last."""
+    """A running export. Each call of `next` passes one part to `deliver`, None after the last part, or an error."""
 
     def __init__(
         self, engine: Engine, shard: int, number: int, deliver: Callable[[bytes | PynoriError | None], object]
@@ -47,7 +51,11 @@ class Export:
 
 
 class Restore:
-    """Loads parts through the log beside the shard's keys, and then switches to them with one entry."""
+    """A running restore. It loads the parts next to the shard's current keys, and switches to them with one entry.
+
+    `read` is called for each part, with a callback that takes the part, or None at the end. With `forgets`, the shard's
+    idempotency keys are dropped too.
+    """
 
     def __init__(
         self, engine: Engine, shard: int, read: Callable[[Callable[[bytes | None], None]], object],
@@ -55,7 +63,7 @@ class Restore:
     ) -> None:  # fmt: skip
         self._engine, self._shard, self._read, self._done = engine, shard, read, done
         self._forgets = forgets
-        self._begun = 0
+        self._begun = 0  # the index of the restore's first entry, which identifies it in all later ones
 
     def start(self) -> None:
         self._submit(commands.BEGIN_RESTORE, b"", self._loaded)

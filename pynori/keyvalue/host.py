@@ -1,7 +1,11 @@
-"""All shards of one node: one timer, one frame for each peer, and one write and sync for each round.
+"""`Host`, which runs all shards of one node and is the entry point of this package.
 
-A host belongs to one event loop, and reaches time, chance, the network and the disk only through what it is given. So a
-whole cluster of hosts runs in a seeded simulation.
+The shards share one timer, one frame for each peer, and one write and sync for each round. Clients' calls go through
+`Host.keys` and `Host.namespaces`. The methods of `Host` itself are for the server: it passes in frames, the placement
+of shards and the health of nodes, and reads the status.
+
+A host belongs to one event loop, and reaches time, randomness, the network and the disk only through the objects that
+it is given. A whole cluster of hosts can therefore run in a seeded simulation.
 """
 
 from __future__ import annotations
@@ -80,9 +84,9 @@ class Host:
             self._control.lose(self._node.peer(node_id))
 
     def set_alive(self, node_id: int, is_alive: bool) -> None:
-        """Take note of what other nodes say of a node.
+        """Take note of whether other nodes consider a node alive.
 
-        It is marked as down only if this node has not heard it lately.
+        The node is marked as down only if this node has not heard from it lately either.
         """
         node = self._node
         if node_id == node.id or self._control.is_closed:
@@ -94,6 +98,7 @@ class Host:
             self._control.lose(peer)
 
     def place(self, placement: Placement) -> None:
+        """Adopt a new placement of the shards, and act on the shards and nodes that it changes."""
         node, earlier = self._node, self._node.placement
         node.placement = placement
         before = zip(earlier.founders, earlier.replicas, strict=True)
@@ -113,9 +118,9 @@ class Host:
         node.on_search()
 
     def refuse_writes(self, reason: str, has_lost_files: bool = False) -> None:
-        """Take no puts on this node, for lack of space or after a loss of files; with "", take them again.
+        """Make this node refuse puts, because it is short of space or has lost files. An empty `reason` ends that.
 
-        Its shards go on without it where most of their voters are healthy. In the others, puts fail with the reason.
+        A shard goes on without this node if most of its voters are healthy. In the others, puts fail with `reason`.
         """
         self._node.low_disk = reason
         self._node.has_lost_files = has_lost_files
@@ -124,7 +129,7 @@ class Host:
             self._control.moves.give_away()
 
     def set_spare_space(self, size_bytes: int) -> None:
-        """Tell how far the free space is above the level at which puts are refused. The logs shrink with it."""
+        """Report how far the free space is above the level at which puts are refused. Less space means shorter logs."""
         self._control.retention.spare_bytes = size_bytes
 
     def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int] | None = None) -> None:
@@ -132,11 +137,14 @@ class Host:
         self._control.watches.identify(cluster_id, marks_tokens, histories or {})
 
     def catch_up_with(self, catch_up: Callable[[Then], object]) -> None:
-        """Give the function that calls back once `place` has been told all that the cluster had agreed on before."""
+        """Set the function that reads use to wait for a current placement (see `used_shards.py`).
+
+        It must call back once `place` has been given everything that the cluster had agreed on before the call.
+        """
         self._control.used.catch_up = catch_up
 
     def last_replicas(self) -> list[int]:
-        """Return the shards that this node has, and whose other replicas have mostly lost their files."""
+        """Return the shards that have a replica here, while most of their replicas have lost their files."""
         return self._control.recovery.last_replicas()
 
     def upgrade_format(self) -> None:
@@ -177,7 +185,7 @@ class Host:
             self._control.recovery.end(now_s)
 
     def hand_over(self, is_leaving: bool = True) -> None:
-        """Give all leads away, and take none any more; with False, take them again."""
+        """Give away the leadership of all shards, and stop campaigning. With `is_leaving=False`, campaign again."""
         self._node.is_leaving = is_leaving
         self._control.flags_changed()
         if is_leaving:
@@ -191,7 +199,7 @@ class Host:
     # ------------------------------------------------------------ calls
 
     def members(self, shard: int, done: Callable[[Members | PynoriError], object], timeout_ms: float = 0) -> None:
-        """The membership of a shard, which must exist, as its leader confirms it."""
+        """Ask the leader of a shard, which must exist, for its confirmed membership."""
         self._node.members(shard, done, seconds_of(timeout_ms))
 
     def position(self, shard: int, done: Callable[[int | PynoriError], object]) -> None:
@@ -208,7 +216,7 @@ class Host:
     def raise_term(
         self, shard: int, least_term: int, done: Callable[[PynoriError | None], object], timeout_ms: float = 0
     ) -> None:
-        """Bring a shard to at least a term, so that its next versions differ from all of lower terms."""
+        """Raise a shard's term to at least `least_term`, so that new versions differ from all those of lower terms."""
         late = f"shard {shard} did not elect a leader of term {least_term} in time"
         self._ask_until(
             shard, lambda members: members.term >= least_term, done, timeout_ms, late, least_term=least_term
@@ -244,12 +252,12 @@ class Host:
 
     @property
     def failure(self) -> PynoriError | None:
-        """Why the disk takes no writes."""
+        """The error that keeps the disk from taking writes, or None."""
         return self._node.failure
 
     @property
     def should_be_avoided(self) -> bool:
-        """Whether clients are better served elsewhere: the disk hangs, or takes no puts while most nodes do."""
+        """Whether clients should use another node: this one's disk hangs, or it refuses puts that most nodes take."""
         node = self._node
         return self._control.is_hanging or (self.engine.is_lagging and node.has_healthy_majority(node.placement.nodes))
 
@@ -281,7 +289,7 @@ class Host:
         return statuses
 
     def summary(self) -> Summary:
-        """What metrics and health checks need of `status`, without an object for each shard."""
+        """Return the totals of `status` that metrics and health checks need, without an object for each shard."""
         node, control, summary = self._node, self._control, Summary()
         summary.in_doubt = control.recovery.replicas_in_doubt()
         summary.lost = list(filter(control.recovery.has_lost_majority, summary.in_doubt))

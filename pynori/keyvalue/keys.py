@@ -1,7 +1,11 @@
-"""The calls of the key-value service, on any node.
+"""The calls for hashed keys (keys outside any namespace), and the export and restore of shards.
 
-Each takes a callback, which gets the result or an error exactly once, possibly before the call returns. No call raises.
-A timeout of 0 means KV_TIMEOUT_MS.
+They can be made on any node. A call validates its arguments, encodes a command or a query (`commands.py`), and submits
+it to the engine, which routes it to the shard's leader. A write is submitted as GROW if it takes disk space, and
+otherwise as SHRINK, which is still accepted when space is short.
+
+Each call takes a callback, which gets the result or an error exactly once, possibly before the call returns. No call
+raises. A timeout of 0 means KV_TIMEOUT_MS.
 """
 
 from __future__ import annotations
@@ -40,7 +44,7 @@ class Keys:
         self._count = len(node.engine.groups)
 
     def get(self, key: bytes, done: Done, timeout_ms: float = 0, stale: bool = False) -> None:
-        """stale: from the nearest replica, which may not have the latest writes."""
+        """Read a key. With `stale`, read it from the nearest replica, which may not have the latest writes."""
         if not 0 < len(key) <= _KEY_MAX:
             done(bad_key(key))
             return
@@ -50,6 +54,7 @@ class Keys:
             self._submit(shard, STALE if stale else READ, _GET + key, done, result_of, timeout_s)
             return
 
+        # As far as this node knows, the shard has never been written to. Confirm that before reporting a missing key.
         def confirmed(error: PynoriError | None) -> None:
             if error is None and shard in self._used:
                 self.get(key, done, timeout_ms, stale)
@@ -62,7 +67,7 @@ class Keys:
         self, key: bytes, value: bytes, done: Done, timeout_ms: float = 0, ttl_ms: int = 0,
         if_match: Version | None = None, idempotency_key: bytes = b"",
     ) -> None:  # fmt: skip
-        """if_match: the version that the key must have; (0, 0): it must not exist."""
+        """Store a value. `if_match` is the version that the key must have, or (0, 0) if the key must not exist."""
         if ttl_ms or if_match or idempotency_key or not 0 < len(key) <= _KEY_MAX or len(value) > _VALUE_MAX:
             self._change(PUT, Put(key, value, ttl_ms, if_match, idempotency_key), done, timeout_ms)
             return
@@ -91,12 +96,16 @@ class Keys:
         self._submit(shard_of(key, self._count), kind, command, done, _changed, seconds_of(timeout_ms))
 
     def get_many(self, keys: Sequence[bytes], done: DoneMany, timeout_ms: float = 0, stale: bool = False) -> None:
-        """One outcome for each key. They are not read at one instant."""
+        """Read several keys, and pass `done` one result for each. They are not read at one instant."""
         for key, take in zip(keys, _gathering(len(keys), done), strict=True):
             self.get(key, take, timeout_ms, stale)
 
     def put_many(self, puts: Sequence[Put], done: DoneMany, timeout_ms: float = 0) -> None:
-        """One outcome for each put; some may succeed while others fail. Puts of one key are made in their order."""
+        """Store several values, and pass `done` one result for each. Some may succeed while others fail.
+
+        Puts of different keys run concurrently, and puts of the same key one after another, in their order.
+        """
+        # `following` maps the position of a put to that of the next put of the same key.
         takes, following, latest = _gathering(len(puts), done), dict[int, int](), dict[bytes, int]()
 
         def start(position: int) -> None:
@@ -125,7 +134,7 @@ class Keys:
         self, prefix: bytes, done: Callable[[Page | PynoriError], object], timeout_ms: float = 0,
         after: bytes | None = None, limit: int = 1_000, stale: bool = False, keys_only: bool = False,
     ) -> None:  # fmt: skip
-        """A page of at most `limit` keys. It may have fewer although more follow, but then it has at least one."""
+        """Read a page of at most `limit` keys. If more follow, the page may still be short, but is never empty."""
         request = Request(range(self._count), b"", prefix, after, limit, stale, keys_only)
         Scan(self._node.engine, self._used, self._watches.tokens, request, done, seconds_of(timeout_ms)).start()
 
@@ -154,10 +163,10 @@ class Keys:
         resume: bytes = b"",
         after_term: int = 0,
     ) -> Watch:
-        """Deliver an empty list once the watch stands, then the changes; an error ends it.
+        """Start a watch. `deliver` gets an empty list once it is established, then the changes. An error ends it.
 
-        It begins now, after the version with the index `after_index` (of one key), or at the token `resume`. If
-        `after_term` is given, it must be that version's term.
+        The watch begins after the version with the index `after_index` (for a single key only), or at the token
+        `resume`, or else now. If `after_term` is given, it must be the term of that version.
         """
         shards = range(self._count) if is_prefix else shard_range(key, self._count)
         watch = Watch(self._watches, Target(b"", key, is_prefix), shards, deliver)
@@ -165,21 +174,23 @@ class Keys:
         return watch
 
     def export(self, shard: int, deliver: Callable[[bytes | PynoriError | None], object]) -> Export:
-        """shard: must exist."""
+        """Create an export of a shard, which must exist."""
         return Export(self._node.engine, shard, self._node.new_number(), deliver)
 
     def restore(
         self, shard: int, read: Callable[[Callable[[bytes | None], None]], object],
         done: Callable[[PynoriError | None], object], forgets: bool = False,
     ) -> None:  # fmt: skip
-        """Replace the keys of a shard, which must exist. `read` is given a function for the next part, or None.
+        """Replace the keys of a shard, which must exist, with those of an export.
 
-        `forgets` also drops the shard's idempotency keys, so that undone writes can be repeated. It needs format 2.
+        `read` is called for each part, with a callback that takes the part, or None at the end. `forgets` also drops
+        the shard's idempotency keys, so that undone writes can be repeated. That needs format 2.
         """
         Restore(self._node.engine, shard, read, done, forgets).start()
 
 
 def _changed(outcome: bytes) -> Result | PynoriError:
+    """Decode the outcome of a put or a delete. A failed condition is returned as an error."""
     if outcome[0] == NO_VERSION:
         return KeyMissing("the condition names a version, but the key does not exist")
     result = result_of(outcome)
@@ -189,7 +200,7 @@ def _changed(outcome: bytes) -> Result | PynoriError:
 
 
 def _gathering(count: int, done: DoneMany) -> list[Done]:
-    """Callbacks that together call `done` with their outcomes, in their order."""
+    """Return `count` callbacks. Once all have been called, `done` gets their arguments in the callbacks' order."""
     outcomes: dict[int, Result | PynoriError] = {}
 
     def take(position: int, outcome: Result | PynoriError) -> None:

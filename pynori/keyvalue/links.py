@@ -1,4 +1,7 @@
-"""The network of a host: channels of its own, so that large values never delay the cluster's state."""
+"""The network of a host: one channel to each other node, which carries the frames of all shards.
+
+These channels are separate from those of the cluster's own Raft group, so that large values never delay it.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,10 @@ class Links(Channels):
         return super().accept(hello, is_removed)
 
     def send(self, node_id: int, frame: bytes) -> bool:
-        """A full buffer drops nothing: the host bounds what a peer has not echoed."""
+        """Send a frame, and return whether a channel to the node was open.
+
+        The frame is queued even if the buffer is full, because the host limits the bytes that a peer has not echoed.
+        """
         peer = self._peers.get(node_id)
         if peer is None or peer.channel is None:
             return False

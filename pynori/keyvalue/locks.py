@@ -1,10 +1,14 @@
 """Fair locks in the state machine: a lock is a key with a TTL, and its waiters have tickets in a queue.
 
-The entry that frees the key also gives it to the first waiter whose ticket has not expired, and tells only that waiter.
-The key then expires when the ticket would have. A client can thus count its time from before its last request, whether
-it was waiting or holding then, and any number of dead waiters delay the queue by at most one TTL together.
+Three kinds of records accompany the key. The LOCK record names the holder and its fencing token. Each waiter has a
+TICKET, numbered with the index of the entry that queued it, and a WAITER record that leads from its holder number to
+that ticket. A ticket has a TTL too, which each request of the waiter renews.
 
-Whatever deletes a key goes through `delete_key`, so a queue always has a key that it waits for.
+The entry that frees the key also gives it to the first waiter whose ticket has not expired, and tells only that waiter.
+The key then expires when the ticket would have. A client can thus count its TTL from just before its last request,
+whether it was waiting or holding then, and any number of dead waiters delay the queue by at most one TTL together.
+
+Every deletion of a key goes through `delete_key`, so waiters are never left queued for a key that no longer exists.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The log of a group as the Raft core reads it."""
+"""Presents the log of a shard through the `Storage` interface of `pynori.cluster.raft`.
+
+Elections and recovery guards use code of that package, which reads the log through this adapter.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +12,7 @@ from pynori.keyvalue.node import ENTRY
 
 
 class LogView:
-    """A `Storage` of the core. Snapshots do not pass through it."""
+    """A read-only view of a group's log. It offers no snapshot, because `snapshots.py` transfers those."""
 
     __slots__ = ("_engine", "_group")
 

@@ -1,8 +1,16 @@
-"""The state machine of keys: it applies each entry to a shard's store, and serves queries from it. See FORMAT.md.
+"""The key-value state machine: it applies each log entry to a shard's store, and serves queries. See FORMAT.md.
 
-Everything is decided by the entry: conditions, idempotency keys and expiration depend only on the state before it and
-on its shard time. Shard time is not the time of day. A leader carries it on with its monotonic clock, so no skew or
-jump makes a key expire early.
+Applying is deterministic. Conditions, idempotency keys and expiration depend only on the state before an entry and on
+the entry's *shard time*. That is not the time of day: the leader advances it with its monotonic clock, so no clock skew
+or jump makes a key expire early.
+
+Puts and deletes of hashed keys are applied here. Other commands go to `transactions.py`, `leases.py` and `locks.py`,
+which collect their changes in a `Draft`.
+
+The outcome of a write with an idempotency key is stored, so that a repetition gets the same outcome. These records are
+grouped into *generations*. The current and the previous generation are searched, and older ones are deleted as a range.
+
+A store has two *sides*, which are two sets of prefixes. A restore fills the spare side, and then switches to it.
 """
 
 from __future__ import annotations
@@ -73,6 +81,8 @@ class _Export:
 
 
 class KeyMachine:
+    """Implements the `Machine` protocol of `types.py`, which documents its public methods."""
+
     def __init__(self) -> None:
         self.due: dict[int, int] = {}
         self._exports: dict[int, _Export] = {}
@@ -86,6 +96,7 @@ class KeyMachine:
         return self._disk.get(group.store, key)
 
     def _state(self, group: Group) -> ShardState:
+        """Load a shard's `ShardState`, and cache it in the group."""
         state = group.state = ShardState(self._get(group, STATE_KEY))
         if state.due:
             self.due[group.shard] = state.due
@@ -104,6 +115,7 @@ class KeyMachine:
         return Draft(self._disk, group, term, index, stamp)
 
     def _write(self, group: Group, state: ShardState, draft: Draft) -> None:
+        """Add a draft's writes to the disk's batch, with its changes for watches and the next expiration."""
         draft.write()
         if draft.changes:
             self._engine.annotate(group, changes_key(draft.index), commands.encode(draft.changes))
@@ -124,6 +136,7 @@ class KeyMachine:
         return self._change(group, state, index, entry)
 
     def _command(self, group: Group, state: ShardState, index: int, entry: bytes) -> bytes | None:
+        """Apply a command of a transaction, a lease or a lock, unless its idempotency key has an outcome already."""
         command = commands.decode_command(entry[ENTRY.size + 1 :])
         name = command.idempotency_key and bytes([commands.EXTENDED]) + command.idempotency_key
         if name and (first := self._remembered(group, state, name)) is not None:
@@ -177,6 +190,7 @@ class KeyMachine:
         return None
 
     def _remembered(self, group: Group, state: ShardState, name: bytes) -> bytes | None:
+        """Return the outcome that is stored for an idempotency key, or None if the key is new."""
         if not state.generation:
             return None
         first = self._get(group, _generation_key(state.generation) + name)
@@ -185,6 +199,7 @@ class KeyMachine:
         return first
 
     def _remember(self, group: Group, state: ShardState, name: bytes, outcome: bytes, stamp: int, index: int) -> None:
+        """Store the outcome for an idempotency key. Begin a new generation first if the current one is old or full."""
         if stamp > state.generation_stamp_max or index > state.generation_index_max:
             if state.generation > 1:
                 self._batch.delete_range(group.store, _IDEMPOTENCY, _generation_key(state.generation))
@@ -204,7 +219,7 @@ class KeyMachine:
         return commands.encode(expired_keys) if expired_keys else None
 
     def _restore(self, group: Group, state: ShardState, index: int, entry: bytes) -> bytes | None:
-        """Begin to fill the other side, add keys to it, or switch to it."""
+        """Apply one step of a restore: begin it, load a part into the spare side, switch to that side, or cancel."""
         term, stamp, _, _ = ENTRY.unpack_from(entry)
         operation, begun = commands.RESTORE_HEAD.unpack_from(entry, ENTRY.size)
         spare = 1 - state.side
@@ -255,6 +270,7 @@ class KeyMachine:
                 return commands.encode(group.applied)
 
     def _check_term(self, group: Group, query: ChangesQuery) -> None:
+        """Raise HistoryGone if the log has an entry at `query.after` whose term differs from the query's."""
         if query.term and self._engine.term_at(group, query.after) not in (-1, query.term):
             raise HistoryGone(
                 f"shard {group.shard} has never had the version {query.term}-{query.after}. It may be from before a"
@@ -262,6 +278,7 @@ class KeyMachine:
             )
 
     def _export(self, group: Group, query: ExportQuery, now: int) -> bytes:
+        """Return the requested part of an export. Part 0 starts it, and the latest part may be asked for again."""
         export = self._exports.get(query.export)
         if query.number is None:
             if export is not None:

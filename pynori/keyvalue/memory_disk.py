@@ -39,8 +39,10 @@ class _Cursor:
 
 
 class MemoryDisk:
+    """Implements the `Disk` protocol of `types.py`. Reads see `stores`, and `_durable` has the synced data."""
+
     def __init__(self, loop: Scheduler, delay_s: Callable[[], float]) -> None:
-        """delay_s: gives the duration of each sync."""
+        """Create an empty disk. `delay_s` is called for the duration of each sync."""
         self.loop, self._delay_s = loop, delay_s
         self.batch = _Batch()
         self.is_full = False
@@ -51,7 +53,10 @@ class MemoryDisk:
         self._synced: Callable[[EngineError | None], None] = lambda error: None
 
     def crash(self, kept_count: int = 0) -> MemoryDisk:
-        """A new disk with what is durable, and so many of the batches after it. This one stays as it is."""
+        """Return the disk as a crash would leave it: with the synced data and the first `kept_count` unsynced batches.
+
+        This disk stays unchanged.
+        """
         disk = MemoryDisk(self.loop, self._delay_s)
         for stores in (disk.stores, disk._durable):
             stores.update({store: dict(items) for store, items in self._durable.items()})
@@ -84,7 +89,7 @@ class MemoryDisk:
         self.loop.call_later(self._delay_s(), end)
 
     def make_durable(self, count: int | None = None) -> None:
-        """Of so many batches, or of all."""
+        """Make the oldest `count` unsynced batches durable, or all of them if `count` is None."""
         for changes in self._unsynced[:count]:
             _apply(self._durable, changes)
         del self._unsynced[:count]

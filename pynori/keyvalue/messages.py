@@ -1,4 +1,8 @@
-"""What hosts tell each other outside the steady path: arrays of MessagePack that begin with a tag. See FORMAT.md."""
+"""The messages that hosts exchange for elections, redirects, snapshots, recovery and watches. See FORMAT.md.
+
+Appends, acknowledgements and calls are not among them, because the engine encodes those itself. Each message is a
+MessagePack array that begins with its tag. `Control.take_message` dispatches them.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ class Ballot(_Message, tag=1):
 
 
 class Hint(_Message, tag=2):
-    """Who leads, as far as the sender knows; 0: nobody."""
+    """Says who leads a shard, as far as the sender knows. A `leader` of 0 means that it knows of none."""
 
     leader: Number
     term: Number
@@ -28,13 +32,13 @@ class Hint(_Message, tag=2):
 
 
 class Wake(_Message, tag=3):
-    """Asks for a hint. needs_leader: and for an election, if there is no leader."""
+    """Asks for a `Hint`. With `needs_leader`, it also asks for an election if the shard has no leader."""
 
     needs_leader: bool
 
 
 class Redirect(_Message, tag=4):
-    """A call was not served. is_void: this attempt certainly has had no effect."""
+    """Returns a forwarded call that was not served. `is_void` means that this attempt has certainly had no effect."""
 
     call: Number
     attempt: Number
@@ -52,7 +56,10 @@ class Failure(_Message, tag=5):
 
 
 class Refusal(_Message, tag=6):
-    """The append after `index` does not fit. The logs may agree up to `hint`. is_blank: only a snapshot can help."""
+    """Rejects the append that follows `index`, because the term is old or the logs differ.
+
+    The logs may agree up to `hint`. `is_blank` means that the sender has no replica, so only a snapshot can help.
+    """
 
     term: Number
     index: Number = 0
@@ -66,14 +73,17 @@ class Lost(_Message, tag=7):
 
 
 class Stand(_Message, tag=8):
-    """The leader hands over. is_pinned: an operator wants it, so the preferred leader does not get the lead back."""
+    """Tells a follower to campaign at once, because the leader is handing over.
+
+    `is_pinned` means that an operator has asked for this, so the preferred leader does not get the lead back.
+    """
 
     term: Number
     is_pinned: bool
 
 
 class Position(_Message):
-    """The last entry in a snapshot, and what goes with it."""
+    """The last entry that a snapshot covers, with its shard time, the current shard time, and the membership."""
 
     index: Number
     term: Number
@@ -84,7 +94,7 @@ class Position(_Message):
 
 
 class Part(_Message, tag=9):
-    """Keys and values of a snapshot. The last part has its position."""
+    """One part of a snapshot, with keys and values. Only the last part has a `position`."""
 
     term: Number
     transfer: Number
@@ -94,12 +104,14 @@ class Part(_Message, tag=9):
 
 
 class PartTaken(_Message, tag=10):
+    """Acknowledges that a `Part` is durable at the receiver."""
+
     transfer: Number
     number: Number
 
 
 class AskLogs(_Message, tag=11):
-    """A node that may have been rolled back asks what the others have."""
+    """Asks for the state of the receiver's logs. It is sent by a node whose files may be an old copy."""
 
     question: Number
     shards: list[Number]
@@ -107,7 +119,7 @@ class AskLogs(_Message, tag=11):
 
 
 class Logs(_Message, tag=12):
-    """Rows of shard, term, term and index of the last entry, and members."""
+    """The response to `AskLogs`. A row has a shard, its term, the term and index of its last entry, and its members."""
 
     question: Number
     rows: list[tuple[Number, Number, Number, Number, list[Number]]]
@@ -121,6 +133,8 @@ class Poll(_Message, tag=13):
 
 
 class Changed(_Message, tag=14):
+    """The response to `Poll`: the shards that the watching node should read again."""
+
     shards: list[Number]
 
 
@@ -153,7 +167,7 @@ _decode = msgspec.msgpack.Decoder(AnyMessage).decode
 
 
 def decode(data: bytes) -> AnyMessage:
-    """Raises: ValueError."""
+    """Decode a message, or raise ValueError if it is malformed."""
     try:
         message: AnyMessage = _decode(data)
     except msgspec.DecodeError as error:

@@ -1,8 +1,14 @@
-"""Brings the membership and the leader of each shard to what the placement says.
+"""Moves replicas and leaders until each shard matches the placement, which says where the cluster wants it.
 
-The leader makes one change at a time: it adds a learner, promotes it once it has caught up, hands the lead over if it
-is to leave itself, and removes a voter. So a shard never has fewer voters than it should. A node deletes its replica
-only after the leader has confirmed that it is not a member, and the leader does so only when that is durable.
+A shard is *unsettled* while its members differ from the placement. Its leader then makes one change at a time: it adds
+a learner, promotes it once it has caught up, hands the lead over if it is to leave itself, and removes a voter. So a
+shard never has fewer voters than it should.
+
+An idle shard may have no leader, so the other nodes of an unsettled shard periodically ask for its members, which gets
+one elected. A node deletes its replica only after the leader has confirmed that it is not a member, and the leader does
+so only when the removal is durable.
+
+Leadership returns to a shard's *preferred* node, the first in its placement, unless an operator has *pinned* it.
 """
 
 from __future__ import annotations
@@ -46,7 +52,7 @@ class Moves:
         self._unsynced: dict[int, list[frozenset[int]]] = {}  # by shard, the voters before each change not yet synced
 
     def look(self, shard: int) -> None:
-        """Its membership or its placement has changed."""
+        """Check again whether a shard is unsettled, because its membership or its placement has changed."""
         membership, wanted = self._replicas.membership(shard), self._node.placement.replicas[shard]
         is_settled = not membership.learners and membership.voters == set(wanted) and self._node.id in wanted
         if is_settled or not wanted or not membership.voters:
@@ -56,6 +62,7 @@ class Moves:
             self._unsettled.setdefault(shard, 0.0)
 
     def inspect(self, group: Group, query: bytes) -> bytes:
+        """Serve `Node.members` at the leader: start any transfer or term change it asks for, and return `Members`."""
         node, membership = self._node, group.membership
         wanted, least_term = int.from_bytes(query[:8], "little"), int.from_bytes(query[8:], "little")
         if least_term > _TERM_MAX:
@@ -76,6 +83,7 @@ class Moves:
         return msgspec.msgpack.encode(Members(node.id, voters, learners, group.applied, group.term))
 
     def pin(self, group: Group, term: int) -> None:
+        """Keep the lead on this node for as long as the term is `term` and the shard's placement stays the same."""
         self.pinned[group.shard] = (term, self._node.placement.replicas[group.shard])
 
     # ------------------------------------------------------------ membership
@@ -112,6 +120,7 @@ class Moves:
             del self._unsynced[shard]
 
     def tick(self) -> None:
+        """Advance the running moves, and start new ones until `moves_max` are running."""
         node = self._node
         for shard in sorted(self.moving):
             group = node.groups[shard]
@@ -148,6 +157,7 @@ class Moves:
         return self._propose(group, ChangeKind.REMOVE, leaving[0])
 
     def _add(self, group: Group, node_id: int) -> bool:
+        """Take the next step towards making a node a voter. Return whether the move can go on."""
         follower = self._roles.follower(group, node_id)
         if follower is None:
             return self._propose(group, ChangeKind.ADD_LEARNER, node_id)
@@ -189,6 +199,7 @@ class Moves:
                 self._hand_over_to_any(group, order, must_leave)
 
     def sweep(self, now: float) -> None:
+        """Ask for the members of the unsettled shards that this node does not lead. `_checked` gets the responses."""
         node = self._node
         for shard, at in list(self._unsettled.items()):
             group = node.groups.get(shard)
@@ -210,14 +221,17 @@ class Moves:
                 count += self.hand_over(group, wanted[0])
 
     def _checked(self, shard: int, members: Members | PynoriError) -> None:
-        """The question has woken the shard's leader, who moves it."""
+        """Handle the response to a question of `sweep`: delete the replica here if this node is no longer a member.
+
+        Otherwise nothing is left to do. The question has woken the shard's leader, which carries out the move.
+        """
         node, group = self._node, self._node.groups[shard]
         self._checking.discard(shard)
         if shard in self._unsettled:
             self._unsettled[shard] = node.loop.time() + node.jitter(limits.SHARD_CHECK_MS / 1_000)
         if isinstance(members, PynoriError) or node.id in (*members.voters, *members.learners):
             return
-        # A log that reaches further may have been added again since.
+        # If the log here reaches beyond the response, this node may have been added again since then.
         is_newer = (group.last_term, group.last) > (members.term, members.index)
         if group.is_member and not (group.is_leader or is_newer or node.id in node.placement.replicas[shard]):
             self._snapshots.forget(group)
@@ -226,4 +240,5 @@ class Moves:
 
 
 def _is_fit(follower: Follower) -> bool:
+    """Return whether a follower is up, is replicating normally, and has not flagged itself as unfit to lead."""
     return not (follower.peer.is_down or follower.is_paused or follower.peer.flags & IS_UNFIT) and follower.match > 0

@@ -75,6 +75,7 @@ class Namespaces:
     def read(
         self, namespace: bytes, keys: Sequence[bytes], done: Done[Reading], timeout_ms: float = 0, stale: bool = False
     ) -> None:
+        """Read several keys of a namespace at one instant."""
         try:
             for key in keys:
                 arguments.check_key(key)
@@ -106,7 +107,11 @@ class Namespaces:
         timeout_ms: float,
         stale: bool,
     ) -> None:
-        """Run a query whose outcome begins with the applied index. The result is made of its token and the rest."""
+        """Run a query whose outcome begins with the applied index.
+
+        `make_result` gets a resume token for that index, and the rest of the decoded outcome. `of_unused_shard` takes
+        the place of that rest if the shard has never been written to.
+        """
         shards = shard_range(query.namespace, self._count)
         timeout_s = seconds_of(timeout_ms)
 
@@ -177,7 +182,7 @@ class Namespaces:
         self._engine.submit(shard, kind, _EXTENDED + commands.encode(transaction), done, decode, seconds_of(timeout_ms))
 
     def _shard_of(self, transaction: Transaction) -> int:
-        """Return the shard of a transaction. Among the hashed keys, one may concern a single key."""
+        """Return the shard of a transaction. Without a namespace, a transaction must concern exactly one key."""
         if transaction.namespace:
             return shard_of(transaction.namespace, self._count)
         keys = {condition.key for condition in transaction.conditions}
@@ -194,7 +199,7 @@ class Namespaces:
         self._submit(GrantLease(namespace, idempotency_key, lease, ttl_ms), GROW, done, timeout_ms)
 
     def renew_lease(self, namespace: bytes, lease: int, done: Done[Outcome], timeout_ms: float = 0) -> None:
-        """Let a lease last for its TTL again, which is the outcome's number."""
+        """Restart the TTL of a lease. The outcome's number is that TTL."""
         self._submit(RenewLease(namespace, b"", lease), SHRINK, done, timeout_ms)
 
     def revoke_lease(

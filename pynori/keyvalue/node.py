@@ -1,4 +1,9 @@
-"""What all parts of one host share: its engine, its peers, the placement, and the groups that look for a leader."""
+"""`Node`, the state that all parts of one host share.
+
+It holds the engine, the open groups, the peers, the placement of shards, and the searches for leaders. Its methods tell
+the parts which nodes are up or healthy, who leads a shard, and whose turn it is to campaign. Nodes are named by their
+raft ids. The package's docstring defines the other terms.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +39,7 @@ def outcome_key(index: int) -> bytes:
 
 
 def is_routed(group: Group) -> bool:
-    """Whether its calls have a leader to go to."""
+    """Return whether a group's calls have a live leader to go to: this node, or the peer in `group.route`."""
     return group.is_leader or (group.route is not None and not group.route.is_down)
 
 
@@ -45,7 +50,7 @@ def is_healthy(peer: Peer) -> bool:
 
 @dataclass(slots=True)
 class Search:
-    """A group looks for a leader. Its next step is due `at` that time."""
+    """The state of a group's search for a leader: when its next step is due, and how many steps it has taken."""
 
     at: float
     steps: int = 0
@@ -78,12 +83,13 @@ class Node:
         self.leader_changes: Counter[int] = Counter()
         self.has_new_leaders = False
         self.name_of: Callable[[int], str] = str  # what operators call a node
-        self.low_disk = ""  # why this node takes no puts
-        self.has_lost_files = False  # whether that is the reason, and not a lack of space
+        self.low_disk = ""  # why this node refuses puts; empty while it accepts them
+        self.has_lost_files = False  # whether it refuses them because of lost files, and not for lack of space
         self.waiting_at: dict[int, list[int]] = {}  # by peer, the shards that last waited for its lost files
-        # By led shard, while a peer is short of space: an index that too few voters with space have, and since when.
+        # For each shard that this node leads, while a peer is short of space: a log index that the voters with free
+        # space have not yet stored on a quorum, and since when.
         self.awaited: dict[int, tuple[int, float]] = {}
-        self.failure: PynoriError | None = None  # of the disk
+        self.failure: PynoriError | None = None  # the error that keeps the disk from taking writes
         self.is_leaving = False
 
     def shards_waiting_for(self, peer: Peer) -> list[int]:
@@ -92,15 +98,15 @@ class Node:
         return self.waiting_at.get(peer.id, []) if may_wait else []
 
     def new_number(self) -> int:
-        """One that no other process draws, with room to count on from it."""
+        """Return a random id of up to 62 bits, which leaves room to count upwards from it within 64 bits."""
         return (int.from_bytes(self.rand.random_bytes(8), "big") >> 2) + 1
 
     def election_time_s(self) -> float:
-        """How long an election may take. It needs three syncs in a row, and each may wait for a running one."""
+        """Return how long an election may take. It needs three syncs in a row, and each may wait for a running one."""
         return self.election_s + 6 * min(self.engine.sync_s, _SYNC_S_MAX)
 
     def jitter(self, duration_s: float) -> float:
-        """Between a duration and twice as much."""
+        """Return a random duration between `duration_s` and twice as much."""
         return duration_s * (1 + self.rand.below(1_000) / 1_000)
 
     def peer(self, node_id: int) -> Peer:
@@ -128,7 +134,7 @@ class Node:
         self.engine.submit(shard, INSPECT, query, done, _decode_members, timeout_s)
 
     def is_up(self, node_id: int) -> bool:
-        """Whether nothing speaks against it."""
+        """Return whether a node is presumed alive, which it is until it has been marked as down."""
         peer = self.peers.get(node_id)
         return peer is None or not peer.is_down
 
@@ -146,11 +152,11 @@ class Node:
         return 2 * count > len(node_ids)
 
     def awaited_s(self, shard: int) -> float:
-        """For how long the voters of a led shard that have disk space have been too few to store one of its entries."""
+        """Return for how long an entry of a shard led here has lacked a quorum of voters with free space."""
         return self.loop.time() - self.awaited[shard][1] if shard in self.awaited else 0.0
 
     def awaits_clock(self) -> bool:
-        """Whether the time of day is not known yet, but may soon be, since a node has only just started or returned."""
+        """Return whether the time of day is unknown but expected soon, because a node has just started or returned."""
         if self.wall_ms() is not None:
             return False
         changed_at = max([self.started_at, *self.changed_at.values()])
@@ -160,7 +166,7 @@ class Node:
         return [group for group in self.groups.values() if group.is_leader]
 
     def hint(self, shard: int) -> Hint:
-        """What this node can say about the leader of a shard."""
+        """Return what this node knows about the leader of a shard."""
         group = self.groups.get(shard)
         if group is None:
             return self.hints.get(shard, NO_HINT)
@@ -176,24 +182,27 @@ class Node:
             self.leader_changes[shard] += 1
 
     def seek(self, group: Group, delay_s: float = 0.0) -> None:
-        """Look for a leader, unless that is going on."""
+        """Start a search for a group's leader after `delay_s`, unless one is running."""
         if group.shard not in self.searches:
             self.searches[group.shard] = Search(self.loop.time() + delay_s)
             self.on_search()
 
     def postpone(self, group: Group) -> None:
-        """Give an election that has begun its time."""
+        """Delay the next step of a group's search, so that an election that has begun can finish."""
         self.seek(group)
         self.searches[group.shard].at = self.loop.time() + self.jitter(self.election_time_s())
 
     def rank(self, group: Group, node_id: int = 0) -> int:
-        """How many live voters are preferred to a node as the leader; by default, to this one."""
+        """Return how many live voters are preferred as the leader to `node_id`, or to this node if that is 0."""
         voters, node_id = group.membership.voters, node_id or self.id
         order = dict.fromkeys((*self.placement.replicas[group.shard], *sorted(voters)))
         live = [each for each in order if each in voters and self.is_up(each)]
         return live.index(node_id) if node_id in live else len(live)
 
     def seek_in_turn(self, group: Group) -> None:
-        """All voters may have noticed the same at once: the preferred one goes first."""
+        """Start a search after a delay that grows with this node's rank.
+
+        All voters may notice the loss of a leader at once. The delay lets the preferred one campaign first.
+        """
         if self.id in group.membership.voters and group.term:
             self.seek(group, self.rank(group) * self.election_s / 2)

@@ -1,4 +1,4 @@
-"""The parts of a shard's export: how they are cut from its store, checked, and loaded again. See FORMAT.md.
+"""Splits a shard's export into *parts* of bounded size, validates such parts, and loads them. See FORMAT.md.
 
 The parts with hashed keys come first, and then those with the leases and keys of namespaces. The queues of locks are
 left out: a restore ends every lock, and a waiter takes a new ticket with its next request.
@@ -76,7 +76,7 @@ def _malformed(error: msgspec.DecodeError) -> InvalidArgument:
 
 
 class Cutter:
-    """Reads a shard as of the instant at which it is made, which is the shard time `now`."""
+    """Produces the parts of one export. It sees the shard as it was at its creation, at the shard time `now`."""
 
     def __init__(self, disk: Disk, group: Group, now: int) -> None:
         state: ShardState = group.state
@@ -109,7 +109,11 @@ class Cutter:
                 yield item, len(name) + len(record)
 
     def _read_namespaces(self) -> Iterator[tuple[object, int]]:
-        """Yield each item with its size. None stands for a record of a lease that is left out, but takes time too."""
+        """Yield each lease and key of the namespaces with its size.
+
+        None is yielded for a lease's binding and for a key whose lease has ended. These are not exported, but they take
+        time to read, so they count towards the size of a part.
+        """
         live_leases: set[tuple[bytes, int]] = set()
         for name, record, _ in self._cursors[1]:
             namespace, kind, rest = split_name(name)

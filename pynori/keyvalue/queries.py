@@ -1,7 +1,8 @@
 """The queries that read keys from the state of a shard. See FORMAT.md.
 
-A linearizable read does not call a key expired before an entry has said so. If it meets such a key, the query returns
-None, and is asked again after an entry of a later shard time.
+A linearizable read must not report a key as expired until the shard has applied an entry whose shard time is at or past
+the expiration. If a query meets a key that has expired only by the leader's clock, it returns None. The engine then
+runs it again after an entry of a later shard time has been applied. A stale read treats such a key as missing.
 """
 
 from __future__ import annotations
@@ -107,6 +108,7 @@ class Reader:
         return None if page is None else encode((self._group.applied, *page))
 
     def _rows(self, table: bytes, query: ScanQuery | ListQuery) -> Cursor:
+        """Return a cursor over the records that have the query's prefix and come after `query.after`."""
         start = table + (query.prefix if query.after is None else max(query.prefix, query.after + b"\0"))
         end = prefix_end(table + query.prefix)
         return self._disk.scan(self._group.store, min(start, end), end)
@@ -114,6 +116,7 @@ class Reader:
     def list_namespaces(self, query: ScanQuery) -> bytes:
         """Return the namespaces that have stored keys, in the form of a scan whose keys are their names."""
         table = RECORDS[self._state.side]
+        # A zero byte ends the namespace in a record's name, so appending the byte 1 skips all records of a namespace.
         start = table + (query.after or b"") + b"\1"
         items: list[tuple[bytes, bytes, int]] = []
         while (name := self._first_name(start, prefix_end(table))) is not None:
@@ -134,7 +137,9 @@ class Reader:
             return next((name for name, _, _ in cursor), None)
 
     def _outcome(self, namespace: bytes, record: bytes) -> bytes | None:
+        """Turn a stored record into the outcome of a get. Return None if the log has yet to decide its expiration."""
         term, index, expires = _unpack_record(record)
+        # An index of 0 marks a restored key. The first byte of an outcome is its status, and 0 is FOUND.
         if index and not expires:
             return b"\0" + record
         if expires >= LEASED:

@@ -1,7 +1,11 @@
-"""The records in the store of a shard, and the draft in which one entry changes them. See FORMAT.md.
+"""The layout of the records in a shard's store, and `Draft`, which collects the changes of one entry. See FORMAT.md.
 
 A store has two tables: the hashed keys, and the records of namespaces and locks. Every record of both begins with a
 term, an index and the shard time at which it expires. The hashed key space counts as the namespace with the empty name.
+
+A *name* is the key under which a record is stored, as opposed to a user's key. Its first byte selects the table. Each
+table exists twice, once for each *side*: one side is in use, and a restore fills the other. Each also has an *expiry
+index*, which lists its names in the order in which they expire.
 """
 
 from __future__ import annotations
@@ -33,7 +37,7 @@ Read = Callable[[bytes], bytes | None]
 
 
 class ShardState(KeyState):
-    """What is stored under STATE_KEY, in this order."""
+    """The bookkeeping of a shard's state machine, which is stored under STATE_KEY."""
 
     __slots__ = ("due", "loading", "restored")
 
@@ -41,7 +45,8 @@ class ShardState(KeyState):
         numbers = _STATE.unpack(stored or bytes(_STATE.size))
         self.side = numbers[0]  # which prefixes hold the keys; a restore fills the others
         self.due: int = numbers[1]  # nothing expires before this shard time; 0: nothing expires
-        # Of idempotency keys. Those of the generation before it count too.
+        # The current generation of idempotency keys, and the shard time and log index at which it ends. The keys of the
+        # previous generation are still honored too.
         self.generation, self.generation_stamp_max, self.generation_index_max = numbers[2:5]
         self.loading: int = numbers[5]  # the index at which the running restore began
         self.restored: Version = (numbers[6], numbers[7])  # the version of the keys of the last restore
@@ -86,6 +91,7 @@ def expiry_name(name: bytes, expires: int) -> bytes:
 
 
 def lease_expiration(read: Read, side: int, namespace: bytes, lease: int) -> int:
+    """Return the shard time at which a lease expires, or LONG_AGO if it no longer exists."""
     record = read(lease_name(side, namespace, lease))
     return LONG_AGO if record is None else RECORD.unpack_from(record)[2]
 
@@ -151,10 +157,11 @@ class Draft:
         return self._disk.scan(self._store, start, end)
 
     def put(self, name: bytes, stored: bytes | None) -> None:
-        """Store bytes as they are, or delete them for None. No expiry index is kept up."""
+        """Store bytes as they are, or delete the record if `stored` is None. The expiry index is not updated."""
         self._cache[name] = self._writes[name] = stored
 
     def put_record(self, name: bytes, value: bytes, expires: int = 0) -> None:
+        """Store a value with this entry's version, and update the expiry index. An `expires` of 0 means never."""
         self._unindex(name)
         self.put(name, RECORD.pack(self.term, self.index, expires) + value)
         self.index_expiration(name, expires)
@@ -164,12 +171,13 @@ class Draft:
         self.put(name, None)
 
     def index_expiration(self, name: bytes, expires: int) -> None:
-        """Have the shard look at a name at a shard time; with 0, never."""
+        """Add a name to the expiry index at the shard time `expires`. Do nothing if that is 0, which means never."""
         if expires:
             self.put(expiry_name(name, expires), b"")
             self.note_due(expires)
 
     def note_due(self, expires: int) -> None:
+        """Bring the shard's next expiration forward to `expires`, unless an earlier one is due."""
         if not 0 < self.due <= expires:
             self.due = expires
 

@@ -159,7 +159,7 @@ class RecoveryGuards:
         return self._has_lost(shard) and self.guards[shard].is_silent
 
     def _own_replica_sets(self, shard: int) -> list[tuple[int, ...]]:
-        """Return the voters that a shard should have and those that it moves from, as far as they include this node."""
+        """Return a shard's wanted voters and, during a move, its previous voters. Omit a set that lacks this node."""
         node = self._node
         replica_sets = node.placement.replicas[shard], node.placement.moving_from.get(shard, ())
         return [replicas for replicas in replica_sets if node.id in replicas]
@@ -236,8 +236,9 @@ class RecoveryGuards:
     def _advance(self, shards: list[int], now_s: int = 0) -> None:
         """Advance the guards of these shards: end the silence where enough is known, and drop finished guards."""
         node, placement, now = self._node, self._node.placement, self._node.loop.time()
-        # Puts to new shards would be lost if the folder is put back, so those stay silent. The service calls
-        # `Host.refuse_writes` once it sees `waits_for_files`; from then on they may speak, to give the reason.
+        # While this node may be waiting for lost files, it also stays silent in new shards: puts to them would be lost
+        # if the old folder is put back. The service calls `Host.refuse_writes` once it sees `waits_for_files`. From
+        # then on the new shards may end their silence, so that callers are told why their puts fail.
         refuses_for_loss = bool(node.low_disk) and self.waits_for_files()
         holds_new_shards = not refuses_for_loss and any(map(self._may_wait_for_files, self.guards))
         for shard in shards:

@@ -1,7 +1,9 @@
-"""Makes a node without a running host the only voter of shards whose other replicas are lost for good. See FORMAT.md.
+"""Re-forms shards whose other replicas are lost for good, by making this node their only voter. See FORMAT.md.
 
-The log stays, and the node commits all of it at its next start. Membership changes that it has not applied become empty
-entries. The term jumps, so that no version is given again which the lost replicas may have given. All functions block.
+These functions edit the files directly, so no host may have them open. All of them block.
+
+The log is kept, and the node commits all of it at its next start. Membership changes that it has not applied become
+empty entries. The term jumps ahead, so that the shard never reuses a version that the lost replicas may have issued.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ def is_in_doubt(disk: LsmDisk) -> bool:
 
 
 def reach_of(disk: LsmDisk, shard: int) -> tuple[int, int] | None:
-    """Term and index of the last entry of a replica; None: the files have no state of the shard."""
+    """Return the term and index of a replica's last entry, or None if the files have no replica of the shard."""
     record = _record(disk, shard)
     if record is None or not record.voters:
         return None
@@ -42,7 +44,10 @@ def reach_of(disk: LsmDisk, shard: int) -> tuple[int, int] | None:
 
 
 def copy_replica(source: LsmDisk, target: LsmDisk, shard: int) -> None:
-    """Replace a replica with that of other files. Until its record is written, which comes last, it counts as blank."""
+    """Replace a shard's replica in `target` with that in `source`.
+
+    The replica's record is written last, so an interrupted copy leaves a blank replica.
+    """
     _clear(target, shard)
     size_bytes = 0
     for store in range(_log_store(shard), _log_store(shard + 1)):
@@ -70,10 +75,11 @@ def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int], least_te
 
 
 def end_old_groups(disk: LsmDisk, node_id: int, revived: Mapping[int, Revival]) -> None:
-    """Settle this node's old replicas of shards that the cluster has founded again. Call it before a host opens.
+    """Convert or delete this node's old replicas of shards that the cluster has founded again.
 
-    A replica of the old group goes on alone if it is the only one of the new group, and is deleted otherwise. Only here
-    is it known whether a node to which a shard was moving has received it, so the shards that start empty are logged.
+    Call this before a host opens the files. If this node is the only replica of the new group, its old replica
+    continues as the only voter. Otherwise the old replica is deleted. The shards that start empty are logged here,
+    because only this node knows whether it had received a shard that was moving to it.
     """
     empty = []
     for shard, (term, replicas) in revived.items():

@@ -42,7 +42,11 @@ class _Progress(NamedTuple):
 
 
 class Record(msgspec.Struct, array_like=True):
-    """What changes seldom. side: which of the shard's two stores holds its state."""
+    """The stored state of a replica that rarely changes.
+
+    `side` says which of the shard's two stores holds its state. `before` and `before_term` identify the last entry that
+    was truncated from the log.
+    """
 
     term: int
     vote: int
@@ -58,13 +62,13 @@ _encode = msgspec.msgpack.Encoder().encode
 
 
 def spare_store(group: Group) -> int:
-    """Where a snapshot is collected."""
+    """Return the number of the shard's state store that is not in use, in which a snapshot is collected."""
     return 2 * group.log_store + 3 - group.store
 
 
 class Replicas:
     def __init__(self, node: Node) -> None:
-        """Raises: CannotStart for files of another node or format."""
+        """Read the records of all replicas. Raise CannotStart for the files of another node or format."""
         self._node, self._engine, self._disk = node, node.engine, node.disk
         self._check_identity()
         with closing(self._disk.scan(NODE_STORE, RECORD_PREFIX, b"s")) as cursor:
@@ -92,7 +96,7 @@ class Replicas:
         self._engine.after_sync(lambda: None)
 
     def membership(self, shard: int) -> Membership:
-        """Of a group, whether it is open or not."""
+        """Return the membership of a shard, whether its group is open or not."""
         if (group := self._node.groups.get(shard)) is not None:
             membership: Membership = group.membership
             return membership
@@ -102,7 +106,7 @@ class Replicas:
         return Membership(frozenset(founders if self._node.id in founders else ()))
 
     def applied(self, shard: int) -> int:
-        """Of a group that is not open."""
+        """Return the applied index of a shard whose group is not open."""
         return self._progress(shard).applied
 
     def log_bytes(self, shard: int) -> int:
@@ -117,6 +121,7 @@ class Replicas:
         return self._stored_progress[shard]
 
     def open(self, shard: int) -> Group:
+        """Create and register the group of a shard from its record. `load` then reads the rest from the disk."""
         node, record = self._node, self.records.get(shard)
         group = Group(shard)
         group.log_store = 1 + 3 * shard
@@ -130,7 +135,7 @@ class Replicas:
         return group
 
     def load(self, group: Group) -> None:
-        """Read where the log and the state of a group that was just opened stand."""
+        """Read the applied index, the shard time and the end of the log of a group that was just opened."""
         if group.shard not in self.records:
             return
         self.unloaded.add(group.shard)
@@ -169,13 +174,14 @@ class Replicas:
         group.is_local = node.id in membership.voters and node.id in node.placement.replicas[group.shard]
 
     def place(self, shard: int) -> None:
-        """The placement of a shard has changed."""
+        """Update an open group after its placement has changed. A founder without a record becomes a voter now."""
         if (group := self._node.groups.get(shard)) is not None:
             founders = self._node.placement.founders[shard]
             is_founded = shard not in self.records and self._node.id in founders
             self.set_membership(group, Membership(frozenset(founders)) if is_founded else group.membership)
 
     def save(self, group: Group) -> None:
+        """Put a group's record into the disk's batch. It becomes durable with the next sync."""
         membership = group.membership
         record = self.records[group.shard] = Record(
             group.term, group.vote, group.store - group.log_store - 1, group.before, group.before_term,
@@ -217,7 +223,7 @@ class Replicas:
         self.save(group)
 
     def delete(self, group: Group) -> None:
-        """Make a replica blank."""
+        """Delete a replica's log and state, which makes it blank. Its term and vote are kept."""
         self._disk.batch.delete_range(spare_store(group), b"", b"")
         group.leader = group.sender = None
         self._install(group, Position(0, 0, 0, 0, [], []))

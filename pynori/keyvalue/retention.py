@@ -1,7 +1,10 @@
 """Decides how much of each log a node keeps: by a budget for all logs, by the free space, and by the age of entries.
 
-Logs serve followers that lag, repeated writes and watches. None of these needs more than the applied state to be
-correct, so a short log costs a snapshot, an unknown outcome or a HistoryGone, but never data.
+When the logs exceed the budget together, the largest are truncated to a common size, their *share*.
+
+Applied entries are kept for followers that lag, for recognizing repeated writes, and for watches. Truncating them never
+loses data. At worst a follower needs a snapshot, a repeated write ends with an unknown outcome, or a watch fails with
+HistoryGone.
 """
 
 from __future__ import annotations
@@ -53,7 +56,10 @@ class Retention:
                 return
 
     def _bound_searches(self) -> None:
-        """Keep the search for a repeated write short. It begins at the commit index that the write's sender knows."""
+        """Advance `Group.recent` in the groups that this node leads, to keep the search for a repeated write short.
+
+        That search begins at the commit index that the write's sender knew, which must be at least `recent`.
+        """
         if self._rounds_then == self._engine.rounds:
             return
         self._rounds_then = self._engine.rounds
@@ -69,7 +75,7 @@ class Retention:
         return min(configured, max(_BUDGET_BYTES_MIN, (self.spare_bytes + total_bytes) // _SPACE_SHARE))
 
     def _open(self, shard: int) -> Group:
-        """Return a group. One that was closed looks for a leader, without which it may not know what is committed."""
+        """Return a shard's group. If it has to be opened, it also looks for a leader, to learn what is committed."""
         group = self._node.groups.get(shard)
         if group is None:
             group = self._engine.group(shard)
@@ -114,7 +120,7 @@ class Retention:
 
 
 def _fair_share(sizes: list[int], budget: int) -> int:
-    """The size to which the largest must be cut for all to fit."""
+    """Return the size to which the largest of `sizes` must be cut, so that their sum fits into `budget`."""
     for position, size in enumerate(sorted(sizes)):
         share = budget // (len(sizes) - position)
         if size > share:

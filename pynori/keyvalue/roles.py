@@ -1,7 +1,14 @@
-"""Leading and following: the changes of role, and the repair of a follower whose log differs from the leader's.
+"""Changes a group's term, vote and role, and repairs a follower whose log differs from the leader's.
 
 Only this module changes the term, the vote and the role of an open group. Each change of term or vote is put into the
-batch at once; whoever promises something on its strength waits for the sync.
+disk's batch at once. Code that sends a message which relies on the change must wait for the sync.
+
+Besides the roles of Raft, a replica can be in these conditions:
+
+- *Silent*: its node may have forgotten votes or entries, so it neither votes nor follows (`recovery_guards.py`).
+- *Halted*: its files cannot be used, or it has broken an invariant, so it takes no part in the group.
+- *Spared*: it is short of disk space, so the leader sends it no entries.
+- *Paused*: the leader waits for the response to a probe or a snapshot before it sends more entries.
 """
 
 from __future__ import annotations
@@ -36,7 +43,7 @@ class Roles:
             self._routing.set_route(group, None, group.route_term)
 
     def skip_to_term(self, group: Group, term: int) -> None:
-        """Have a leader enter a far later term, and stand again at once."""
+        """Make a leader jump to a later term, and campaign again at once."""
         if group.is_leader and term > group.term:
             self.enter_term(group, term)
             self._node.searches[group.shard].at = self._node.loop.time()
@@ -55,11 +62,11 @@ class Roles:
         self._engine.apply(group)
 
     def forget_leader(self, group: Group) -> None:
-        """Stop counting on the leader. What was promised to it is still acknowledged."""
+        """Stop treating the known leader as alive. Entries that it has already sent are still acknowledged."""
         group.leader = None
 
     def take_hint(self, sender: Peer, shard: int, hint: Hint) -> None:
-        """Hear what a peer knows of the leader. That may end this node's lead, or show that the peer's has ended."""
+        """Process a peer's hint about the leader. It may depose this node, or show that the peer no longer leads."""
         group = self._node.groups.get(shard)
         if group is not None and group.is_leader and hint.leader and hint.term > group.term:
             self.enter_term(group, hint.term)
@@ -75,7 +82,10 @@ class Roles:
             self.resign(group)
 
     def end_silence(self, group: Group, forgotten_term: int) -> None:
-        """Follow leaders again. The node may have voted up to `forgotten_term`; a vote for itself stands for that."""
+        """Follow leaders again. The node may have voted in terms up to `forgotten_term`.
+
+        It records a vote for itself in that term, so that it cannot vote there a second time.
+        """
         group.is_silent = False
         if forgotten_term > group.term:
             self.enter_term(group, forgotten_term, self._node.id)
@@ -84,7 +94,7 @@ class Roles:
             self._replicas.save(group)
 
     def follow(self, group: Group, peer: Peer, term: int) -> bool:
-        """A peer speaks as the leader of a term; returns whether it is that of this node's."""
+        """Handle a peer that acts as the leader of `term`. Return whether this node now follows it."""
         if term < group.term:
             self._node.tell(peer, group.shard, Refusal(group.term))
             return False
@@ -99,7 +109,7 @@ class Roles:
         return True
 
     def lead(self, group: Group) -> None:
-        """The election is won."""
+        """Become the leader after winning an election, and append the term's first, empty entry."""
         node = self._node
         self._engine.require(group, group.vote == node.id and not group.is_leader, "a leader was a candidate")
         self._engine.require(group, node.id in group.membership.voters, "a leader is a voter")
@@ -117,9 +127,9 @@ class Roles:
         self._routing.resume(group.shard)
 
     def _resume_clock(self, group: Group) -> None:
-        """Count the time in which this node did not run, and never let the shard time go back.
+        """Set a new leader's shard time: add the time in which this node was not running, and never go back.
 
-        This cannot be made up for later: a jump would cut short the keys that were put since the election.
+        This must happen at the election. A later jump would shorten the TTLs of keys that were put in between.
         """
         now = least = self._engine.shard_time(group)
         if group.stored_wall_offset and (wall_ms := self._node.wall_ms()):
@@ -156,7 +166,10 @@ class Roles:
                 self._engine.feed(follower)
 
     def review_spared(self, led: list[Group], now: float) -> None:
-        """Notice the shards in which a healthy node takes no entries, as when its replica is halted."""
+        """Update `Node.awaited`, and send entries to spared followers again where the others do not form a quorum.
+
+        That can happen although most nodes are healthy, for example when the replica on a healthy node is halted.
+        """
         node = self._node
         earlier, node.awaited = node.awaited, {}
         for group in led if any(peer.flags & IS_LOW for peer in node.peers.values()) else ():
@@ -179,14 +192,17 @@ class Roles:
         self._routing.release(group)
 
     def resign(self, group: Group) -> None:
-        """Step down within the term. The followers sleep, so they must be told."""
+        """Step down without changing the term. Followers have no election timer, so they must be told."""
         peers = [follower.peer for follower in group.followers]
         self.step_down(group)
         for peer in peers:
             self._node.tell(peer, group.shard, self._node.hint(group.shard))
 
     def hand_over(self, group: Group, node_id: int, is_pinned: bool = False) -> bool:
-        """Have a voter stand for election, if it has been sent the whole log. Writes wait meanwhile."""
+        """Tell a voter to campaign, if it has been sent the whole log. Return whether the transfer has begun.
+
+        Writes wait during the transfer.
+        """
         follower = self.follower(group, node_id)
         if group.transferee or follower is None or not follower.is_voter or follower.peer.is_down:
             return False
@@ -199,6 +215,7 @@ class Roles:
         return True
 
     def tick(self, now: float) -> None:
+        """Give up the transfers of the lead that have timed out, and pause before trying those shards again."""
         for shard in [each for each, until in self.transfers.items() if until <= now]:
             del self.transfers[shard]
             self.kept_until[shard] = now + limits.SHARD_TRANSFER_PAUSE_MS / 1_000
@@ -218,7 +235,9 @@ class Roles:
             self.resign(group)
 
     def resume_halted(self) -> None:
-        """Try the files of halted groups again. Each is reported until it has lasted from one try to the next."""
+        """Retry the halted groups. A group stays in `halted` until it has run without an error from one call to the
+        next.
+        """
         for shard in list(self.halted):
             group = self._node.groups[shard]
             if not group.is_halted:
@@ -252,14 +271,17 @@ class Roles:
         self._node.tell(group.leader, group.shard, Refusal(group.term, index, hint, hint_term, not group.is_member))
 
     def take_refusal(self, group: Group, peer: Peer, refusal: Refusal) -> Follower | None:
-        """Returns the follower if only a snapshot can help it."""
+        """Handle a follower's rejection of an append by probing further back in the log.
+
+        Return the follower if it needs a snapshot instead, and otherwise None.
+        """
         if refusal.term > group.term:
             self.enter_term(group, refusal.term)
         follower = self.follower(group, peer.id)
         if follower is None or refusal.term != group.term or not (refusal.index or refusal.is_blank):
             return None
         if follower.is_paused and refusal.index != follower.next - 1:
-            return None  # of an append that was sent before the probe
+            return None  # It rejects an append that was sent before the probe.
         if refusal.hint < follower.match:
             follower.match = 0
             if follower.is_voter:
@@ -272,7 +294,10 @@ class Roles:
         return None
 
     def _highest_at_most(self, group: Group, index: int, term: int) -> tuple[int, int]:
-        """Index and term of the last entry up to `index` whose term is at most `term`. Term 0: it is not known."""
+        """Return the index and term of the last entry up to `index` whose term is at most `term`.
+
+        The returned term is 0 if that entry has been truncated, so that its term is not known.
+        """
         if index < group.before:
             return index, 0
         if group.before_term > term:

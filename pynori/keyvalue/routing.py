@@ -1,4 +1,8 @@
-"""Calls off the steady path: without a leader, redirected, repeated, refused or late.
+"""Handles the calls that the engine cannot simply serve or forward: leaderless, redirected, repeated, refused or late.
+
+A call is made on any node, and is forwarded to the group's *route*, the peer that is believed to lead. While there is
+none, the call is *parked*. A node that cannot serve a forwarded call *redirects* it back to its origin, with a *hint*
+about the leader, and the origin makes another attempt.
 
 A write is never applied twice. Its entry carries the call's id. The first attempt names a term, and only the leader of
 that term appends it. Each later attempt says after which index and from which term on an earlier one can be, and the
@@ -57,17 +61,19 @@ class Routing:
             self._node.seek(group)
 
     def resume(self, shard: int) -> None:
+        """Route the parked calls of a shard again."""
         self._parked_at.pop(shard, None)
         for call in self.parked.pop(shard, ()):
             self._engine.route(call)
 
     def resend(self, peer: Peer) -> None:
-        """The calls that a peer has, or their responses, may be lost."""
+        """Route again all calls that were forwarded to a peer, because they or their responses may have been lost."""
         for call in [each for each in self._engine.calls.values() if each.target is peer]:
             self._node.counters["retried"] += 1
             self._engine.route(call)
 
     def set_route(self, group: Group, peer: Peer | None, term: int) -> None:
+        """Send a group's calls to `peer`, the leader of `term`, or to nobody for None. Ignore news of an older term."""
         earlier = group.route
         if term < group.route_term or (earlier is peer and term == group.route_term):
             return
@@ -116,6 +122,7 @@ class Routing:
             self.fail(call, _ERRORS.get(failure.code, InternalError)(failure.text))
 
     def tick(self, now: float) -> None:
+        """Fail the calls that have timed out or cannot reach a majority, and retry the parked ones."""
         node = self._node
         for call in [each for each in self._engine.calls.values() if each.deadline <= now]:
             text = f"shard {call.shard} did not respond in time"
@@ -138,7 +145,7 @@ class Routing:
         return NoLeader(f"shard {shard} has no leader: this node cannot reach a majority of its replicas")
 
     def fail(self, call: Call, error: Exception) -> None:
-        """End a call with an error. A write that may be in a log cannot be said to have failed."""
+        """End a call with an error. A write that may already be in a log ends with OutcomeNotKnown instead."""
         ours = _ours(error)
         if call.origin is not None:
             self._node.tell(call.origin, call.shard, Failure(call.id, call.attempt, ours.code, str(ours)))
@@ -159,7 +166,7 @@ class Routing:
         self._node.tell(call.origin, group.shard, Redirect(call.id, call.attempt, is_void, hint))
 
     def release(self, group: Group) -> None:
-        """The leader has stepped down."""
+        """Redirect all writes and reads that wait in a group, because its leader has stepped down."""
         calls = [*group.writes.values(), *group.reads]
         group.writes, group.reads = {}, []
         for call in calls:
@@ -171,7 +178,7 @@ class Routing:
         group.reads = [call for call in group.reads if not call.is_over and call.now > oldest]
 
     def admit(self, group: Group, call: Call) -> bool:
-        """Whether to append a write. If not, it is taken care of."""
+        """Return whether the leader should append a write. If not, the call is completed, failed or redirected here."""
         node = self._node
         if call.first_term:
             call.first_term = min(call.first_term, group.term)
@@ -196,7 +203,7 @@ class Routing:
         return self._node.has_lost_files or any(map(self._node.shards_waiting_for, voters))
 
     def _low_disk(self, group: Group) -> str:
-        """Name the voters that refuse puts; "" if there is none."""
+        """Return the message for a put that voters refuse, or "" if no voter refuses puts."""
         node = self._node
         peers = [follower.peer for follower in group.followers if follower.is_voter and not follower.peer.is_down]
         low = [peer for peer in peers if peer.flags & IS_LOW]
@@ -208,6 +215,10 @@ class Routing:
         return f"too few replicas of shard {group.shard} store puts (no space, or lost files). See /health on {names}."
 
     def _is_repeated(self, group: Group, call: Call) -> bool:
+        """Search the log for an earlier attempt of a write. Return False if there is none, so that it may be appended.
+
+        Otherwise the call gets the outcome of that attempt, or fails if the log is too short to tell.
+        """
         for index in range(group.last, max(call.after, group.before), -1):
             term, _, call_id, _ = ENTRY.unpack_from(self._engine.entry(group, index))
             if term < call.first_term:
@@ -228,7 +239,7 @@ class Routing:
         return True
 
     def defer(self, group: Group, call: Call) -> None:
-        """A read depends on an expiration that the log has not decided yet."""
+        """Delay a read that has met a key whose expiration the log has not decided yet, until an entry decides it."""
         if not group.is_leader:
             self.redirect(group, call, False)
         elif self._node.failure is not None:
@@ -240,6 +251,7 @@ class Routing:
             group.reads.append(call)
 
     def query_failed(self, group: Group, call: Call, error: Exception) -> None:
+        """Run a query again once the key that it needs has been fetched from the disk. Any other error fails it."""
         if not isinstance(error, Cold):
             self.fail(call, error)
             return
@@ -255,6 +267,7 @@ class Routing:
 
 
 def _ours(error: Exception) -> PynoriError:
+    """Convert any exception to a PynoriError. An unexpected one is logged, and becomes an InternalError."""
     if isinstance(error, EngineError):
         return from_engine(error)
     if isinstance(error, PynoriError):

@@ -1,8 +1,11 @@
-"""One page of an ordered scan, over all used shards or within one.
+"""Reads one page of an ordered scan, over all used shards or within one.
 
-Hashed keys are spread evenly, so every shard is asked for somewhat more than its share of the page. The page ends at
-the first key after which some shard may have more. Large values are fetched afterwards, for the keys of the page alone.
-A page of one shard is read at one instant.
+Hashed keys are spread evenly, so every shard is asked for somewhat more than its share of the page, and the results are
+merged. A shard that has more keys reports the last one that it has read. The page ends at the lowest of these, because
+keys beyond it may be missing from the results.
+
+Shards leave large values out of their results. Those are fetched afterwards, only for the keys that are on the page. A
+page of a single shard is read at one instant.
 """
 
 from __future__ import annotations
@@ -80,6 +83,7 @@ class Scan:
             self._fail(error)
 
     def _ask(self, after: bytes | None) -> None:
+        """Query every used shard for its keys after `after`."""
         shards = self._used.among(self._request.shards)
         self._waiting = len(shards)
         self._positions: dict[int, int] = {}
@@ -93,6 +97,7 @@ class Scan:
             self._engine.submit(shard, self._kind, payload, partial(self._take, shard), decode_part, self._timeout_s)
 
     def _query(self, after: bytes | None, shard_count: int) -> ScanQuery:
+        """Build the query for each shard. It asks for an even share of the page, plus a margin for random variation."""
         share = -(-self._limit // shard_count)
         count = min(self._limit, share + 3 * isqrt(share) + 2)
         size_bytes = min(limits.KV_PAGE_SIZE_BYTES, 4 * limits.KV_PAGE_SIZE_BYTES // shard_count)
@@ -119,6 +124,7 @@ class Scan:
             self._merge()
 
     def _merge(self) -> None:
+        """Build the page from the results of all shards, and fetch the values that they have left out."""
         self._resume = self._resume or self._tokens.encode_for(self._request.shards, self._positions)
         self._page: dict[bytes, Result] = {}
         large, size_bytes = [], 0

@@ -46,11 +46,12 @@ class Snapshots:
         return bool(self._waiting or self._transfers)
 
     def held(self) -> dict[int, int]:
-        """By shard, the index after which the log must stay."""
+        """Return, by shard, the index of the oldest snapshot that is being sent. The log after it should be kept."""
         transfers = sorted(self._transfers.values(), key=lambda each: -each.position.index)
         return {each.follower.group.shard: each.position.index for each in transfers}
 
     def has(self, follower: Follower) -> bool:
+        """Return whether a follower is waiting for a snapshot or receiving one."""
         return follower in self._waiting or any(each.follower is follower for each in self._transfers.values())
 
     # ------------------------------------------------------------ the leader
@@ -100,6 +101,7 @@ class Snapshots:
         self._send(number)
 
     def _send(self, number: int) -> None:
+        """Send the next part of a transfer, unless the rate limit makes it wait for a later tick."""
         node, transfer, now = self._node, self._transfers[number], self._node.loop.time()
         if self._free_at > now + node.tick_s:
             return
@@ -133,6 +135,7 @@ class Snapshots:
             self._send(receipt.transfer)
 
     def _end(self, number: int, index: int | None) -> None:
+        """End a transfer, and probe the follower at the snapshot's `index`, or at the log's end if that is None."""
         transfer = self._transfers.pop(number)
         transfer.cursor.close()
         if not transfer.follower.is_retired:
@@ -141,7 +144,7 @@ class Snapshots:
     # ------------------------------------------------------------ the receiver
 
     def take_part(self, group: Group, peer: Peer, part: Part) -> bool:
-        """Returns whether the state has been replaced."""
+        """Store a part of a snapshot, and install the snapshot after its last part. Return whether it was installed."""
         node, batch, spare = self._node, self._node.disk.batch, spare_store(group)
         if self._engine.is_stalled or not self._roles.follow(group, peer, part.term):
             return False
@@ -165,5 +168,5 @@ class Snapshots:
         return True
 
     def forget(self, group: Group) -> None:
-        """What the spare store has collected must not be continued."""
+        """Abandon the snapshot that a group is receiving, so that its further parts are ignored."""
         self._incoming.pop(group.shard, None)

@@ -1,4 +1,10 @@
-"""Resume tokens: the position of a watch or a scan in each of its shards, and the cluster in which it counts."""
+"""Encodes and decodes resume tokens, from which a watch can continue where a scan or an earlier watch has ended.
+
+A token covers one shard or all, and has a *position*, a log index, for each. Log indexes mean nothing in another
+cluster, or after a shard has lost its majority and begun a new *history*. A token therefore also has a *mark*, a hash
+of the cluster's id and of the histories of its shards. Tokens of the oldest format have no mark. A *sparse* token lists
+only the shards that have a position. See FORMAT.md.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +44,7 @@ class Tokens:
         self._marks_tokens = False
 
     def identify(self, cluster_id: str, marks_tokens: bool, histories: Mapping[int, int] | None = None) -> None:
-        """Name the cluster. Tokens name it too only with `marks_tokens`, because older nodes refuse such tokens.
+        """Set the cluster's id. New tokens get a mark only with `marks_tokens`, because older nodes refuse such tokens.
 
         `histories` has a number for each shard that went on without its majority. Its earlier tokens are refused.
         """
@@ -49,6 +55,7 @@ class Tokens:
         self._marks_tokens = marks_tokens
 
     def _mark(self, shard: int | None) -> bytes:
+        """Return the mark for tokens of one shard, or for tokens of all shards if `shard` is None."""
         if shard not in self._marks:
             covered = sorted(item for item in self.histories.items() if shard in (None, item[0]))
             text = self._cluster_id + "".join(f"/{number}:{history}" for number, history in covered)
@@ -67,7 +74,7 @@ class Tokens:
         return self.encode(shards[0], list(map(positions.get, shards, repeat(0))))
 
     def decode(self, data: bytes, shards: range, shard_count: int) -> dict[int, int]:
-        """Return the position in each of these shards, or in those of them where it is not 0.
+        """Return a token's position in each of `shards`. Shards at position 0 may be left out.
 
         Raises HistoryGone for a token of another cluster, and InvalidArgument for one that does not cover the shards.
         """

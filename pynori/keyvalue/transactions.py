@@ -43,7 +43,10 @@ def apply(draft: Draft, transaction: Transaction) -> bytes | None:
 
 
 def _refusal(draft: Draft, transaction: Transaction) -> bytes | None:
-    """Return the outcome of a transaction that must fail. A lost lock or lease comes first: no retry can help it."""
+    """Return the outcome of a transaction that must fail, or None if all its conditions hold.
+
+    A lost lock or lease is reported before any other failure, because no retry can overcome it.
+    """
     namespace = transaction.namespace
     for position, condition in enumerate(transaction.conditions):
         if condition.lock_token and not locks.is_held_with(draft, namespace, condition.key, condition.lock_token):
@@ -70,7 +73,7 @@ def _holds(draft: Draft, condition: Condition, record: bytes | None) -> bool:
 
 
 def _keys_to_delete(draft: Draft, transaction: Transaction) -> tuple[list[bytes], bool]:
-    """Return the keys that a transaction deletes, and whether its prefixes have more than one entry may delete."""
+    """Return the keys that a transaction deletes, and whether its prefixes have further keys beyond the limits."""
     keys = dict.fromkeys(transaction.deletes)
     table = key_prefix(draft.side, transaction.namespace)
     count = size_bytes = 0

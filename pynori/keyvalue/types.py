@@ -1,4 +1,7 @@
-"""The values that callers of a host see, and the interfaces through which a host reaches the world."""
+"""The values that callers of a host see, and the protocols of its scheduler, network, disk and state machine.
+
+A host uses these only through the protocols, so that a simulation can replace them.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class Put(NamedTuple):
 
 
 class Page(NamedTuple):
-    """Keys in order. resume: a token for a watch that sees every change that this page has not."""
+    """One page of a scan, in key order. `resume` is a token for a watch that sees every change after this page."""
 
     items: list[tuple[bytes, Result]]
     more: bool
@@ -36,7 +39,7 @@ class Page(NamedTuple):
 
 
 class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A change of a key. value: None if it was deleted or has expired."""
+    """A change of a key. `value` is None if the key was deleted or has expired."""
 
     key: bytes
     value: bytes | None
@@ -88,7 +91,7 @@ class HostOptions:
 
 
 class ShardStatus(NamedTuple):
-    """A replica on this node. is_open: it was touched since the start."""
+    """The status of a replica on this node. `is_open` means that its group has been used since the start."""
 
     shard: int
     leader: int
@@ -145,7 +148,7 @@ class Batch(Protocol):
 
 
 class Cursor(Protocol):
-    """Key, value, and a number that shards do not use."""
+    """Iterates over tuples of a key, its value, and a number that shards do not use."""
 
     def __iter__(self) -> Iterator[tuple[bytes, bytes, int]]: ...
 
@@ -157,7 +160,7 @@ class Disk(Protocol):
 
     @property
     def batch(self) -> Batch:
-        """Always the same object."""
+        """The batch that collects changes until the next `write`. It is always the same object."""
 
     def write(self) -> None:
         """Make the batch visible, and empty it."""
@@ -165,7 +168,7 @@ class Disk(Protocol):
     def listen(self, synced: Callable[[EngineError | None], None], /) -> None: ...
 
     def sync(self) -> None:
-        """Make all writes durable, and tell the listener in a later turn. One at a time."""
+        """Make all writes durable, and tell the listener in a later turn of the loop. One sync runs at a time."""
 
     def is_stalled(self) -> bool:
         """Whether it cannot take more writes at present."""
@@ -179,13 +182,14 @@ class Disk(Protocol):
         """Fetch a key in the background. While `then` runs, `peek` does not raise Busy."""
 
     def scan(self, store: int, start: bytes, end: bytes, /, *, reverse: bool = False) -> Cursor:
-        """The keys from `start` up to `end` (empty: no bound), as they are now."""
+        """Return a snapshot of the keys from `start` up to, but excluding, `end`. An empty `end` means no bound."""
 
 
 class Machine(Protocol):
-    """The state of the shards. It lives in `group.store`, and may be cached in `group.state`, which a host resets.
+    """The state machine of the shards.
 
-    due: by shard, the shard time from which its leader must append an empty entry.
+    A shard's state is stored in `group.store`. The machine may cache it in `group.state`, which the host resets to None
+    when it replaces the store. `due` has, by shard, the shard time from which the leader must append an empty entry.
     """
 
     due: dict[int, int]
@@ -193,20 +197,21 @@ class Machine(Protocol):
     def attach(self, engine: Engine, disk: Disk, loop: Scheduler) -> None: ...
 
     def apply(self, group: Group, index: int, entry: bytes, /) -> bytes | None:
-        """Apply a command or an empty entry; all reads come before the first change.
+        """Apply a command or an empty entry. All reads must come before the first change, since a read may fail.
 
-        Returns the outcome, which the log keeps. None stands for a zero byte and the entry's term and index.
+        Return the outcome, which the log keeps. None stands for the default: a zero byte and the entry's term and
+        index.
         """
 
     def query(self, group: Group, query: bytes, now: int, is_stale: bool, /) -> bytes | None:
-        """Returns the outcome; None to be asked again after an entry of shard time `now` or later."""
+        """Return the outcome of a query, or None to be asked again after an entry of shard time `now` or later."""
 
     def sweep(self, is_closing: bool) -> None:
         """Release what callers have abandoned, or everything."""
 
 
 class Cold(Exception):
-    """A query needs a key that is not in memory."""
+    """Raised by a query that needs a key which is not in memory. The host fetches the key, and repeats the query."""
 
     def __init__(self, store: int, key: bytes) -> None:
         self.store, self.key = store, key

@@ -1,8 +1,9 @@
-"""Which shards have been used, so that a read leaves the others alone.
+"""Tracks which shards have ever been written to, so that reads need not start Raft groups for the others.
 
-The first write to a shard has the cluster record its founders. A shard without founders has no keys, but this node may
-not have heard of them yet. A linearizable read therefore first waits until the node has caught up with the cluster's
-state. All reads that have arrived by then share one such wait.
+The first write to a shard has the cluster record its *founders*, the shard's first voters. A shard without founders has
+no keys. But this node's copy of the cluster's state may be behind, and lack founders that exist. Before a linearizable
+read treats a shard as empty, it therefore waits until the node has caught up with the cluster's state. All reads that
+have arrived by then share one such wait.
 """
 
 from __future__ import annotations
@@ -55,7 +56,10 @@ class UsedShards:
         return bool(self._waiting or self._running)
 
     def confirm(self, shards: range, then: Then, timeout_s: float, is_stale: bool = False) -> None:
-        """Call `then` when those of the shards that do not count as used are known to have been empty just now."""
+        """Call `then` once it is certain that every shard in `shards` that counts as unused was empty just now.
+
+        `then` gets None, or an error. A stale read does not wait.
+        """
         if self._closed is not None or is_stale or len(self.among(shards)) == len(shards):
             then(self._closed)
         elif len(self._waiting) >= limits.SHARD_CALLS_MAX:

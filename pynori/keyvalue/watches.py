@@ -1,11 +1,14 @@
 """Watches of keys and prefixes, read from the logs of the shards.
 
-Versions of different shards are unrelated, so a watch has a position in each of its shards: the index up to which it
-has delivered. Its token is the list of these. Each watched shard has one *feed* on a node, which reads new entries once
-and hands their events to all watches that have caught up. A watch that is behind or paused reads the log by itself,
-so nothing is buffered for it. A replica on this node tells its feed of each change; other leaders are polled.
+Versions of different shards are unrelated, so a watch has a *position* in each of its shards: the log index up to which
+it has delivered events. Its resume token is the list of these. A new watch first asks each shard's leader for its
+applied index, and is *established* when all have responded.
 
-A shard that has never been used has no feed, and every watch is at 0 there. It gets one when it is founded.
+Each watched shard has one *feed* on a node, which reads new entries once and hands their events to all watches that
+have caught up. A watch that is *behind* the feed, for example after a pause, reads the log by itself, so nothing is
+buffered for it. A replica on this node tells its feed of each change. For other shards, the leaders are polled.
+
+A shard that has never been used has no feed, and every watch is at 0 there. It gets a feed when it is founded.
 """
 
 from __future__ import annotations
@@ -53,7 +56,7 @@ class Target(NamedTuple):
 
 
 class Watch:
-    """Invariant: in a shard that is not in `behind`, it has got everything that the shard's feed has read."""
+    """One watch. In each shard that is not in `behind`, it has delivered everything that the shard's feed has read."""
 
     def __init__(self, watches: Watches, target: Target, shards: range, deliver: Deliver) -> None:
         self._watches = watches
@@ -96,11 +99,12 @@ class Watch:
         self._watches.end(self, None)
 
     def fall_behind(self, shard: int) -> None:
+        """Detach the watch from a shard's feed at its current position, so that it must read the log by itself."""
         self.positions[shard] = self.position(shard)
         self.behind[shard] = None
 
     def join_feed(self, shard: int) -> None:
-        """Note that the watch has got everything that the shard's feed has read."""
+        """Attach the watch to a shard's feed, because it has received everything that the feed has read."""
         self.behind.pop(shard, None)
         if self.positions.get(shard, 0) <= self._watches.feeds[shard]:
             self.positions.pop(shard, None)
@@ -160,6 +164,7 @@ class Watches:
         self._used.confirm(watch.shards, partial(self._register, watch, positions is None), _WAIT_S)
 
     def _register(self, watch: Watch, begins_now: bool, error: PynoriError | None) -> None:
+        """Add a watch to the tables, and ask each of its used shards for its position."""
         if error is None and len(self._all) >= limits.KV_WATCHES_MAX:
             error = Overloaded(f"a node serves at most {limits.KV_WATCHES_MAX} watches")
         for shard, position in watch.positions.items():
@@ -186,6 +191,7 @@ class Watches:
         self._engine.submit(shard, READ, _POSITION, done, _decode_position, _WAIT_S)
 
     def _located(self, watch: Watch, shard: int, begins_now: bool, position: int | PynoriError) -> None:
+        """Take the position of one shard for a new watch, and check the watch's starting point against it."""
         if watch.is_over:
             return
         if isinstance(position, PynoriError):
@@ -202,9 +208,11 @@ class Watches:
             self._count_located(watch)
 
     def _verify(self, watch: Watch, shard: int, changes: _Changes | PynoriError) -> None:
-        """Establish a watch that begins at a version, unless that may be of a lost history.
+        """Establish a watch that begins at a version, unless that version may be from a history that the shard has
+        lost.
 
-        A leader that returns the changes after it has checked its term. Otherwise it must be the key's own version.
+        If the leader has returned changes, it has checked the version's term against its log. If it has reported
+        HistoryGone, the version is accepted only if it is the key's current one.
         """
 
         def conclude(outcome: _Changes | PynoriError) -> None:
@@ -217,6 +225,7 @@ class Watches:
         self._check_version(watch, shard, changes, lambda seen: (seen.term, seen.index) == start, conclude)
 
     def _count_located(self, watch: Watch) -> None:
+        """Count one response for a new watch. After the last, tell the caller that the watch is established."""
         watch.unknown -= 1
         if not watch.unknown:
             self._feeds_changed()
@@ -277,7 +286,7 @@ class Watches:
             self.end(watch, error)
 
     def _read(self, shard: int, after: int, prefix: bytes, done: Callable[[_Changes | PynoriError], None]) -> None:
-        """From the replica here if there is one. The leader's log may reach further back."""
+        """Read a shard's changes from the nearest replica, or from the leader if that replica's log is too short."""
         query = commands.encode(ChangesQuery(after, prefix))
 
         def read(changes: _Changes | PynoriError) -> None:
@@ -291,6 +300,7 @@ class Watches:
     # ------------------------------------------------------------ watches that are behind
 
     def catch_up(self, watch: Watch) -> None:
+        """Start reading the log in the shards where a watch is behind, and rejoin the feeds that it has reached."""
         if watch.is_over or watch.is_paused or watch.unknown:
             return
         for shard in list(watch.behind):
@@ -305,7 +315,7 @@ class Watches:
                 self._read(shard, watch.positions[shard], watch.target.key, partial(self._read_behind, watch, shard))
 
     def _read_behind(self, watch: Watch, shard: int, changes: _Changes | PynoriError) -> None:
-        """Take what a watch has missed."""
+        """Handle the result of a read that `catch_up` has started."""
         position = watch.positions[shard]
         caught = partial(self._caught, watch, shard)
         self._check_version(watch, shard, changes, lambda version: version.index <= position, caught)
@@ -318,7 +328,11 @@ class Watches:
         is_seen: Callable[[Result], bool],
         done: Callable[[_Changes | PynoriError], None],
     ) -> None:
-        """Pass the changes on. Without the log, a single key has none if the watch has seen its current version."""
+        """Pass `changes` on to `done`, but try to recover from HistoryGone for a watch of a single key.
+
+        If the watch has already seen the key's current version, as `is_seen` decides, it has missed nothing. `done`
+        then gets an empty list of changes instead of the error.
+        """
         if not isinstance(changes, HistoryGone) or watch.target.is_prefix or watch.is_over:
             done(changes)
             return
@@ -336,6 +350,7 @@ class Watches:
         self._engine.submit(shard, READ, query, compare, decode_part, _WAIT_S)
 
     def _caught(self, watch: Watch, shard: int, changes: _Changes | PynoriError) -> None:
+        """Deliver the changes that a watch has read by itself. After a temporary error or no progress, retry later."""
         watch.reading.discard(shard)
         if watch.is_over or watch.is_paused:
             return
@@ -356,6 +371,7 @@ class Watches:
         self.changed([group.shard for group in groups])
 
     def changed(self, shards: Iterable[int]) -> None:
+        """Note that these shards may have new entries, and start reads for the feeds that are due, up to _READS_MAX."""
         self._due.update((shard, None) for shard in shards)
         for shard in list(self._due) if len(self._reading) < _READS_MAX else ():
             if shard in self._reading:
@@ -368,11 +384,12 @@ class Watches:
                     return
 
     def _fed(self, shard: int, after: int, changes: _Changes | PynoriError) -> None:
+        """Handle the result of a feed's read that began after the index `after`."""
         if isinstance(changes, HistoryGone) and self.feeds.get(shard) == after:
             self.locate(shard, partial(self._skip, shard, after))
             return
         self._reading.discard(shard)
-        has_more = self.feeds.get(shard) != after  # it has ended, or begun again
+        has_more = self.feeds.get(shard) != after  # The feed was removed or recreated during the read.
         if not has_more and not isinstance(changes, PynoriError):
             has_more = changes[1]
             self._dispatch(shard, changes[0], changes[2])
@@ -396,6 +413,7 @@ class Watches:
             self.catch_up(watch)
 
     def _dispatch(self, shard: int, index: int, events: list[Event]) -> None:
+        """Deliver a feed's events to the watches that have caught up, and advance the feed to `index`."""
         batches: dict[Watch, list[Event]] = {}
         sizes = [size for size, count in self._prefix_sizes.items() if count]
         for event in events:
@@ -415,6 +433,7 @@ class Watches:
                 watch.deliver(batch)
 
     def tick(self, now: float) -> None:
+        """Retry stalled watches, and poll the leaders of the watched shards that have no usable replica here."""
         node = self._node
         if now - self._polled_at < limits.KV_WATCH_POLL_MS / 1_000:
             return
@@ -438,6 +457,7 @@ class Watches:
         self.changed(due)
 
     def take_poll(self, peer: Peer, poll: Poll) -> None:
+        """Tell a peer which of the shards that it watches have new entries, or are not led by this node."""
         groups = self._node.groups
         changed = [
             shard
@@ -460,5 +480,5 @@ def _lost_writes(shard: int) -> HistoryGone:
 
 
 def _may_pass(error: PynoriError) -> bool:
-    """A watch outlasts the time in which a shard has no leader."""
+    """Return whether an error is temporary, as when a shard has no leader. Such an error does not end a watch."""
     return isinstance(error, Unavailable | RequestTimeout)
