@@ -1,1 +1,1 @@
-"""What connects the server with the world: addresses, sockets, time, randomness, tasks, log lines, metrics, codecs."""
+"""Services that all other packages use: time, randomness, files, the network, scheduling, logging and metrics."""

@@ -1,7 +1,8 @@
-"""LZ4 for the engine. The import of this module hands it the functions that the extension module of `lz4` exports.
+"""Supplies the engine with LZ4. Importing this module passes it the addresses of three C functions.
 
-The engine calls them without the GIL. A build of `lz4` that does not export the functions is refused by name.
-An engine that was linked with liblz4, as in the wheels for musl, takes its functions and needs no `lz4`.
+The functions come from the extension module of the `lz4` package, and the engine calls them without the GIL. If the
+installed build does not export them, the import fails with an error that names the missing function. An engine that was
+linked with liblz4, as in the wheels for musl, uses that library's functions and does not need `lz4`.
 """
 
 import ctypes
@@ -20,7 +21,7 @@ class MissingCodec(ImportError):
 
 
 def find_addresses(path: str, names: tuple[str, ...] = EXPORTS) -> tuple[int, ...]:
-    """The addresses of functions in the shared object at `path`.
+    """Return the addresses of the named functions in the shared object at `path`.
 
     Raises: MissingCodec, with the file and the missing name.
     """

@@ -1,4 +1,4 @@
-"""The Unicode encoding that the first bytes of a text file reveal."""
+"""Detects the Unicode encoding of a text file from its first bytes."""
 
 from __future__ import annotations
 
@@ -17,7 +17,11 @@ _PROBE_SIZE_BYTES = 256
 
 
 def evident_encoding(start: bytes) -> str | None:
-    """The encoding by the byte order mark, or UTF-16 by its zero bytes. Decoding leaves the mark in the text."""
+    """Return the encoding that the first bytes of a file reveal, or None if they reveal none.
+
+    A byte order mark decides. Without one, UTF-16 is recognized by zero bytes at mostly even or mostly odd offsets.
+    Decoding with the returned encoding leaves the mark in the text.
+    """
     for mark, encoding in _MARKS:
         if start.startswith(mark):
             return encoding

@@ -1,8 +1,9 @@
-"""Folders on disk: made durable, and removed so that no half of one is ever taken for a whole one.
+"""Syncs folders, and removes them so that a crash never leaves a half-deleted folder that looks complete.
 
-A folder is removed under another name, which begins with `.deleted-`. Where the file system cannot rename it, as a
-container's does with a folder of its image, a link of such a name says that the folder is being removed. Whoever finds
-either after a crash finishes it with `finish_removal`.
+Before its files are deleted, a folder is renamed to a *mark*, a name that begins with `.deleted-`. Some file systems
+cannot rename it, for example a container's if the folder is part of the image. The mark is then a symbolic link to the
+folder, and says that it is being removed. Code that finds either kind of mark after a crash passes it to
+`finish_removal`.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ JOURNALS, JOURNALS_OWNER = "journals", "database"  # the links of `journal_folde
 
 
 def sync_directory(directory: Path) -> None:
-    """Make the names of a folder's files durable: a file that has lost its name in a power cut is a lost file."""
+    """Make a folder's entries durable. Without this, a power cut can lose a new file although its data was synced."""
     descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
@@ -28,7 +29,7 @@ def sync_directory(directory: Path) -> None:
 
 
 def remove_folder(folder: Path) -> None:
-    """Remove a folder with all that it holds; one that is absent is no error. Blocks."""
+    """Remove a folder with its contents, and its journals on another disk. A missing folder is ignored. Blocks."""
     if not folder.exists():
         return
     journals = own_journals(folder)
@@ -43,12 +44,16 @@ def remove_folder(folder: Path) -> None:
 
 
 def own_journals(folder: Path) -> Path | None:
-    """The folder on another disk that has an environment's journals, unless they are those of its original."""
+    """Return the folder on another disk that holds the journals of the environment in `folder`, or None.
+
+    The result is also None if `folder` is a copy, whose link still leads to the journals of its original.
+    """
     link = folder / JOURNALS
     return link.resolve() if link.is_symlink() and (link / JOURNALS_OWNER).resolve() == folder.resolve() else None
 
 
 def _renamed(folder: Path, name: Path) -> bool:
+    """Rename a folder. Return False if the file system refuses that as a move between devices."""
     try:
         folder.rename(name)
     except OSError as error:
@@ -59,19 +64,19 @@ def _renamed(folder: Path, name: Path) -> bool:
 
 
 def leftovers(directory: Path) -> list[Path]:
-    """The hidden folders below a directory, and the links that stand for one: a crash may have left them behind."""
+    """Return what a crash may have left in a directory: hidden folders, and links that mark a removal."""
     hidden = [each for each in directory.glob(".*") if each.is_dir() or each.is_symlink()]
     return [each for each in hidden if each.name.startswith(DELETED) or not each.is_symlink()]
 
 
 def finish_removal(mark: Path) -> None:
-    """Remove what `remove_folder` has given this name, or what it points at."""
+    """Delete the folder that `remove_folder` has renamed to `mark`, or to which the link `mark` points."""
     if not mark.is_symlink():
         shutil.rmtree(mark)
         return
     folder = mark.parent / mark.readlink().name
     if folder.exists():
-        shutil.rmtree(folder.resolve())  # its owner may have put it elsewhere, and a link in its place
+        shutil.rmtree(folder.resolve())  # The user may have moved the folder, and left a link in its place.
     if folder.is_symlink():
         folder.unlink()
     sync_directory(folder.parent)

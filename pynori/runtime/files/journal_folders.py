@@ -1,7 +1,8 @@
-"""Keeps the journals of an environment on another disk. ext/FORMAT.md has the layout. All functions block.
+"""Keeps the journals of an environment (a folder of the engine's files) on another disk. All functions block.
 
-The link `journals` in the environment's folder leads to them, and the link `database` there leads back. The engine
-refuses a folder to which the second link does not lead, so a copy never writes into the journals of its original.
+The link `journals` in the environment's folder leads to the journals' folder, and the link `database` there leads back.
+The engine refuses an environment to which the second link does not lead, so a copy never writes into the journals of
+its original. ext/FORMAT.md has the layout.
 """
 
 from __future__ import annotations
@@ -18,15 +19,18 @@ _PATTERN: Final = "journal.*"
 
 
 def journal_folder(folder: Path) -> Path:
-    """Where the journals of the environment in `folder` are."""
+    """Return the folder that holds the journals of the environment in `folder`."""
     return folder / (folder / JOURNALS).readlink() if (folder / JOURNALS).is_symlink() else folder
 
 
 def move_journals(folder: Path, root: Path | None, owner: Path | None = None) -> None:
-    """Move the journals of a closed environment to a new folder in `root`; None: back to its own. Raises: OSError.
+    """Move the journals of a closed environment to a new folder in `root`, or back to `folder` if `root` is None.
 
-    owner: the path that the environment will have when it is opened. One change of the link decides the move, so a
-    crash leaves the old place or the new one, and at worst unused files.
+    `owner` is the path that the environment will have when it is opened, if that is not `folder`. The move takes effect
+    with one change of the link, so after a crash the journals are complete in the old place or in the new one. At
+    worst, unused files are left behind.
+
+    Raises: OSError.
     """
     source, link = journal_folder(folder), folder / JOURNALS
     if root is None:

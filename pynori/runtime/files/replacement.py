@@ -1,9 +1,11 @@
-"""Replaces the files of an environment with new ones, so that a crash leaves either the old or the new.
+"""Replaces the files of an environment with new ones, so that a crash leaves either the old files or the new.
 
-Two folders exchange their names in one step where the file system can do that. CephFS and older ZFS cannot, and no
-container can with a folder of its image. There the new folder moves into the old one as `.replacing`, which decides the
-matter, and its files then take their places one by one. Whoever opens the environment calls `finish_replacement` first.
-A program that does not finds files of two environments, which the engine refuses.
+Where the file system can do that, the two folders exchange their names in one atomic step. CephFS and older ZFS cannot,
+and no container can with a folder of its image. There the new folder is moved into the old one as `.replacing`. That
+rename is the commit point, after which the files are moved into place one by one.
+
+Code that opens the environment must call `finish_replacement` first. Otherwise it may find a mixture of the files of
+two environments, which the engine refuses.
 """
 
 from __future__ import annotations
@@ -23,7 +25,10 @@ _CANNOT_EXCHANGE: Final = frozenset((errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUP
 
 
 def exchange(first: str, second: str) -> None:
-    """Swap two folders atomically. The import loads most of the engine, which opening a database does not need."""
+    """Swap the names of two folders atomically.
+
+    `tools` is imported here because it loads most of the engine, which merely opening a database does not need.
+    """
     from pynori_core import tools
 
     tools.exchange(first, second)
@@ -50,7 +55,7 @@ def _replace(folder: Path, new: Path) -> None:
         return
     except OSError as error:
         if error.errno not in _CANNOT_EXCHANGE or error.filename2 is None:
-            raise  # without the second name, the sync after the exchange has failed
+            raise  # An error without a second file name comes from the sync after the exchange.
     old = (each.name for pattern in ("*.pynori", "journal.*") for each in folder.glob(pattern))
     with (new / _OBSOLETE).open("w") as file:
         file.writelines(f"{name}\n" for name in old if not (new / name).exists())
@@ -63,7 +68,7 @@ def _replace(folder: Path, new: Path) -> None:
 
 
 def finish_replacement(folder: Path) -> None:
-    """Finish what a crash has left of `replace_files`, if anything. Blocks. Raises: OSError."""
+    """Complete a `replace_files` that was interrupted, if there is one. Blocks. Raises: OSError."""
     staged = folder / REPLACING
     try:
         lock = os.open(staged, os.O_RDONLY | os.O_DIRECTORY)
@@ -79,6 +84,7 @@ def finish_replacement(folder: Path) -> None:
 
 
 def _move_files(staged: Path, folder: Path) -> None:
+    """Delete the obsolete files of `folder`, and move the staged files into it, the data file last."""
     sync_directory(folder)
     for name in (staged / _OBSOLETE).read_text().splitlines():
         (folder / Path(name).name).unlink(missing_ok=True)

@@ -15,7 +15,8 @@ CONTENT_TYPES: Final = {
     "svg": b"image/svg+xml",
     "txt": b"text/plain; charset=utf-8",
 }
-# A page loads files of this server alone, turns no text into markup or script, and stands in no other page.
+# These header fields let a page load files only from this server, forbid it to turn strings into markup or script, and
+# keep other sites from embedding it in a frame.
 PAGE_FIELDS: Final = {
     "Content-Security-Policy": (
         "default-src 'none'; connect-src 'self'; img-src 'self' data:; media-src 'self'; script-src 'self'; "
@@ -35,7 +36,7 @@ class PageFile(NamedTuple):
 
 @cache
 def page_files() -> dict[str, PageFile]:
-    """Each file by its name. No request reaches any other file."""
+    """Return the Studio's files by name. Requests are served only from this dictionary, so they reach no other file."""
     found = {}
     for each in resources.files("pynori").joinpath("studio", "dist").iterdir():
         content_type = CONTENT_TYPES.get(each.name.rpartition(".")[2])

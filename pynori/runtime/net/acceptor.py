@@ -1,4 +1,8 @@
-"""Gives the connections that arrive at listening sockets to the transport."""
+"""Watches listening sockets on the event loop, and has the engine's transport accept their connections.
+
+Accepting pauses while the connection budget is used up or the process is out of descriptors. New connections then wait
+in the kernel's queue.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from pynori.runtime.reporting import log
 if TYPE_CHECKING:
     from pynori_core.net import Network
 
-RETRY_S = 0.1  # after the process has run out of descriptors or memory
+RETRY_S = 0.1  # the pause after the process has run out of descriptors or memory
 
 
 class Acceptor:
@@ -56,7 +60,7 @@ class Acceptor:
         self._loop.call_later(duration_s, self._watch)
 
     def _accept_waiting(self, descriptor: int) -> None:
-        """Without descriptors, connections stay in the kernel's queue, and the loop must not spin on them."""
+        """Accept the queued connections of a socket. If that is not possible, pause so that the loop does not spin."""
         if not self._may_accept():
             self._pause(REVIEW_S)
             return

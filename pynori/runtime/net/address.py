@@ -1,9 +1,9 @@
-"""Addresses of servers: read from text, and told to others. Every module that has to know one asks here.
+"""Parses and formats the addresses of servers.
 
     Address.parse("http://[::1]:8080")     is Address("http", "::1", 8080)
     str(Address("http", "::1", 8080))      is "http://[::1]:8080"
 
-An address opens nothing; `sockets.py` listens at it, or dials it.
+Nothing here opens a socket. `sockets.py` listens at an address, or connects to it.
 """
 
 from __future__ import annotations
@@ -29,11 +29,12 @@ class Address:
 
     @classmethod
     def parse(cls, text: str, scheme: str = "http", port: int | None = None, *, exact: bool = False) -> Address:
-        """The address at the beginning of a URL.
+        """Parse the scheme, host and port at the beginning of a URL.
 
-        port: the port of a URL that names none; None: the scheme's own.
-        exact: refuse a URL with a path or a user.
-        Raises: ValueError, with a sentence that names the text.
+        `port` is used if the URL has none, and defaults to the scheme's own port. With `exact`, a URL that has a path,
+        a query or a user is refused.
+
+        Raises: ValueError, with a message that quotes the URL.
         """
         try:
             parts = urlsplit(text)
@@ -70,7 +71,10 @@ SERVER = Address("http", "127.0.0.1", 8080)  # the default, for servers and for 
 
 
 def parse_database_address(text: str) -> tuple[Address, str]:
-    """The server and the database of `http://host:8080/Shop` or `.../databases/Shop`; "": none. Raises: ValueError."""
+    """Split `http://host:8080/Shop` or `.../databases/Shop` into the server's address and the database's name.
+
+    The name is "" if the URL has none. Raises ValueError for any other form.
+    """
     address, parts = Address.parse(text), urlsplit(text)
     name = parts.path.strip("/").removeprefix("databases/")
     if parts.username is not None:
@@ -108,12 +112,12 @@ def is_loopback(host: str) -> bool:
 
 
 def is_wildcard(host: str) -> bool:
-    """Whether an address stands for all interfaces, so that nobody can dial it."""
+    """Return whether a host stands for all interfaces. A server can listen there, but clients cannot connect to it."""
     return host in ("0.0.0.0", "::")
 
 
 def require_plain(address: Address) -> None:
-    """Raises: ValueError, when an address asks for TLS. For whoever has no certificate to serve it with."""
+    """Raise ValueError if an address asks for TLS. A server without a certificate calls this before it listens."""
     if address.is_secure:
         raise ValueError(f"{address} asks for TLS, which needs a certificate")
 

@@ -37,7 +37,7 @@ Serve = Callable[[str, list[Any], Items | None], Any]
 
 
 class Streamed(NamedTuple):
-    """A result with items that follow it. Whoever gets one must close the items with `close_items`."""
+    """A result that is followed by a stream of items. The receiver must close the items with `close_items`."""
 
     value: Any
     items: Items
@@ -50,7 +50,11 @@ class NoResponse(errors.Unavailable):
 
 
 class Peer:
-    """One end of a connection. Belongs to one event loop."""
+    """One end of a connection. Both ends can make calls and serve them. It belongs to one event loop.
+
+    `serve` runs the calls of the other end. `on_lost` is called when the connection has ended or the other end is
+    stopping, so that no new calls are sent to it.
+    """
 
     channel: Channel  # whoever opens or accepts the connection sets it, with `receive` and `lose` as its callbacks
 
@@ -59,13 +63,13 @@ class Peer:
         self._serve = serve
         self._on_lost = on_lost
         self._last_id = 0
-        self._last_begun_id = 0  # of the other end's calls
-        self._is_dismissed = False  # it begins no further calls of the other end
+        self._last_begun_id = 0  # the id of the last call of the other end that has begun here
+        self._is_dismissed = False  # set by `dismiss`: new calls of the other end are ignored
         self._lost = ""  # why the connection has ended
         self._calls: dict[int, _Call] = {}  # of this end, while they wait for their results
-        self._inputs: dict[int, Items] = {}  # that they send
+        self._inputs: dict[int, Items] = {}  # the input streams of those calls
         self._running: dict[int, asyncio.Future[Any]] = {}  # calls of the other end
-        self._streams: dict[int, _Source] = {}  # that they have returned
+        self._streams: dict[int, _Source] = {}  # the streams that those calls have returned
         self._tasks = Tasks()
 
     def call(self, name: str, arguments: Sequence[Any], input: Items | None = None) -> asyncio.Future[Any]:
@@ -88,7 +92,10 @@ class Peer:
         self._send(CANCEL, (id,))
 
     def dismiss(self) -> None:
-        """Begin no further calls, and ask the other end to close. To close here might reset what it has yet to read."""
+        """Serve no new calls, and ask the other end to close the connection.
+
+        Closing it from this side might reset it, and lose results that the other end has not read yet.
+        """
         self._is_dismissed = True
         self._send(CLOSE, (self._last_begun_id,))
 
@@ -128,6 +135,7 @@ class Peer:
     # ---- calls of this end
 
     def _end(self, kind: int, id: int, value: Any) -> None:
+        """Complete a call of this end with the result, stream or error that has arrived."""
         call = self._calls.pop(id, None)
         if call is None:
             return
@@ -141,7 +149,7 @@ class Peer:
             call.set_result(value)
 
     def _note_close(self, last_begun_id: int) -> None:
-        """The other end is stopping. The calls that it has not begun may be sent elsewhere."""
+        """Handle the other end's `dismiss`. Calls that it has not begun fail, and can safely be sent elsewhere."""
         for id in [id for id in self._calls if id > last_begun_id]:
             self._calls.pop(id).set_exception(errors.NodesNotReachable("it is stopping"))
         self._on_lost(self)
@@ -155,6 +163,7 @@ class Peer:
     # ---- calls of the other end
 
     def _begin(self, id: int, name: str, arguments: list[Any], has_input: bool) -> None:
+        """Start a call of the other end. Respond at once if its result is not awaitable."""
         if self._is_dismissed:
             return
         self._last_begun_id = id
@@ -211,6 +220,8 @@ class Peer:
 
 
 class _Call(asyncio.Future[Any]):
+    """The future of a call of this end. Cancelling it also cancels the call at the other end."""
+
     __slots__ = ("id", "peer")
 
     id: int
@@ -241,7 +252,7 @@ class _Source:
 
 
 class _Pulled(AsyncIterator[Any]):
-    """A stream of the other end."""
+    """A stream that the other end produces. Each item is fetched with a call whose name is `pull`."""
 
     def __init__(self, peer: Peer, pull: str, id: int) -> None:
         self._peer = peer
@@ -261,7 +272,7 @@ class _Pulled(AsyncIterator[Any]):
         self._is_closed = True
 
     def __del__(self) -> None:
-        """Release the stream of a result that its caller never saw, because that was cancelled in the same moment."""
+        """Release a stream that the caller never saw, because the caller was cancelled just as the result arrived."""
         if self._pull == NEXT_RESULT and not self._is_closed:
             with suppress(RuntimeError):  # the event loop has ended
                 self._peer.loop.call_soon_threadsafe(self._peer.abandon, self._id)

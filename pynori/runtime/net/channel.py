@@ -1,8 +1,8 @@
 """A channel: a connection between two nodes, on which both send frames.
 
 The caller opens an HTTP connection to the other node, and asks for an upgrade. The request names an operation and holds
-a hello, a JSON object for it. After the answer 101 both sides send frames; any other answer is an error as clients get
-it. So nodes use the address of the clients, with one certificate and one set of permissions.
+a *hello*, a JSON object with its parameters. After the status 101 both sides send frames. Any other response is an
+ordinary HTTP error. Nodes thus use the same address as clients, with one certificate and one set of permissions.
 
     frame := size (u32, little endian; of what follows) | kind (u8) | flags (u8) | payload
     flags: 1 = the payload is an LZ4 block behind its plain size (u32)
@@ -48,7 +48,7 @@ class ChannelClosed(Unavailable):
 
 
 class Channel(asyncio.Protocol):
-    """One connection. `opened` is called when it can be sent on, `receive` for each frame, `lost` with why it ended."""
+    """One connection. `opened` is called once it can send, `receive` for each frame, and `lost` with why it ended."""
 
     def __init__(
         self, receive: Receiver, lost: Callable[[str], None], opened: Callable[[], None] | None = None
@@ -60,22 +60,25 @@ class Channel(asyncio.Protocol):
         self._transport: asyncio.Transport | None = None
         self._data = bytearray()
         self._unsent: list[bytes] = []  # the heads and payloads of `send_soon`
-        self._is_receiving = False  # they are sent when the frames that have arrived are processed
+        self._is_receiving = False  # while True, `data_received` will flush `_unsent` when it ends
         self._reason = ""
         self._heard_at = self._sent_at = self._loop.time()
         self._drained: asyncio.Future[None] | None = None
         self._watch: asyncio.TimerHandle | None = None
-        self.is_full = False  # the peer does not take what was sent
+        self.is_full = False  # the write buffer is full, because the peer reads too slowly
 
     # ---- sending
 
     def send(self, kind: int, payload: bytes = b"", compress: bool = False) -> None:
-        """Hand a frame to the connection. Nothing happens when it has ended."""
+        """Send a frame. If the connection has ended, the frame is silently dropped."""
         flags, payload = packed(payload) if compress else (0, payload)
         self.send_packed(kind, flags, payload)
 
     def send_packed(self, kind: int, flags: int, payload: bytes) -> None:
-        """`send` of what `packed` has made, in a thread where it is large."""
+        """Send a frame with the flags and payload that `packed` has returned.
+
+        This lets a caller compress a large payload in a thread first.
+        """
         transport = self._transport
         if transport is None or transport.is_closing():
             return
@@ -126,7 +129,7 @@ class Channel(asyncio.Protocol):
         return self._transport is not None and not self._transport.is_closing()
 
     def pause(self) -> None:
-        """Read nothing more until `resume`: what the peer sends stays with it."""
+        """Stop reading until `resume`, so that the peer has to wait with further frames."""
         if self.is_open:
             assert self._transport is not None
             self._transport.pause_reading()
@@ -138,7 +141,7 @@ class Channel(asyncio.Protocol):
             self._transport.resume_reading()
 
     def close(self, reason: str = "closed on this side") -> None:
-        """End the connection after what was sent."""
+        """Close the connection once the frames that were sent have been written."""
         self._reason = self._reason or reason
         self._flush()
         if self._transport is not None:
@@ -207,7 +210,7 @@ class Channel(asyncio.Protocol):
         self._drained = None
 
     def _look(self) -> None:
-        """Keep the connection alive, and see that the peer does."""
+        """Send a keep-alive frame if one is due, and abort if the peer has long been silent. Runs on a timer."""
         now = self._loop.time()
         silence_s = limits.CHANNEL_SILENCE_MS / 1_000
         if now - self._heard_at > silence_s:
@@ -224,7 +227,7 @@ class Channel(asyncio.Protocol):
 
 
 def packed(payload: bytes) -> tuple[int, bytes]:
-    """Flags and payload of a frame. Larger payloads are compressed, which releases the GIL."""
+    """Return the flags and payload of a frame. A larger payload is compressed, which releases the GIL."""
     if len(payload) < _COMPRESS_FROM:
         return 0, payload
     return COMPRESSED, len(payload).to_bytes(4, "little") + compress(payload)
@@ -244,7 +247,7 @@ def _unpacked(payload: bytes) -> bytes:
 
 
 class _Opening(asyncio.Protocol):
-    """Reads the answer to the request for an upgrade, and then hands the connection to the channel."""
+    """Reads the response to the upgrade request, and then hands the connection to the channel."""
 
     def __init__(self, request: bytes, made: Callable[[], Channel]) -> None:
         self._request = request
@@ -302,9 +305,11 @@ async def connect(
     url: str, operation: str, hello: dict[str, Any], receive: Receiver, lost: Callable[[str], None],
     tls: ClientTls | None = None,
 ) -> Channel:  # fmt: skip
-    """Open a channel to the node at `url` for an operation. hello: what the node reads before it agrees.
+    """Open a channel to the node at `url` for an operation. The node reads `hello` before it accepts.
 
-    With `tls` the channel has TLS whatever `url` says: a topology may date from before the cluster had certificates.
+    With `tls`, the channel uses TLS whatever the scheme of `url`, because the URLs in a topology may date from before
+    the cluster had certificates.
+
     Raises: ChannelClosed, with the reason why the node has refused, or was not reached.
     """
     try:

@@ -1,12 +1,15 @@
 """Decides which connections a server holds. All its addresses share one budget, derived from the limit of open files.
 
-Connections get the files that the rest of the process neither uses nor needs as a spare. Most of these are places. The
-others are a margin for connections without a place: handshakes, refused peers, and connections that wait for a place.
+Each connection takes one open file. Connections may have the files that the rest of the process does not use, minus a
+*spare* that is kept free. Most of these files are *places*: a connection is served only while it has one. The others
+are a *margin* for connections without a place: TLS handshakes, refused peers, and connections that wait for a place.
 
-    a file is free      the connection is accepted; otherwise it stays in the kernel's queue
-    a place is free     it is served; otherwise it waits, unless it comes from a node or is a health probe
-    it sends a request  it takes the place of the connection that has been idle for the longest time
-    none is idle        it gets a refusal that tells it to try again
+A new connection goes through these steps:
+
+1. It is accepted if a file is free. Otherwise it stays in the kernel's queue.
+2. It is served if a place is free, or if it comes from a node or is a health probe. Otherwise it waits.
+3. If it sends a request while it waits, it takes the place of the connection that has been idle for the longest time.
+4. If no connection is idle, it gets a refusal that tells it to try again.
 
 Nothing is closed while there is room, and every connection that is closed to make room is counted.
 """
@@ -30,13 +33,13 @@ from pynori.runtime.reporting import log
 from pynori.runtime.system import resources
 
 REVIEW_S = 0.05  # between two reviews while connections wait
-_ACCEPTED_AT_ONCE_MAX = 32  # by the transport, so it may exceed the budget by that many
+_ACCEPTED_AT_ONCE_MAX = 32  # The transport accepts this many in one go, so it may exceed the budget by as many.
 _MARGIN_DIVISOR = 16
 _MARGIN_MIN = 2
 _RESERVED_DIVISOR = 4  # A reserved address may use this part of the spare files.
 _COUNT_VALID_S = 0.5  # Before Linux 6.2, counting the open files takes as long as listing them.
 _FIRST_BYTES_S = 0.2  # for which a waiting connection may be silent while others are in the kernel's queue
-_CLOSED_PER_REVIEW_MAX = 64  # for the kernel's queue, whose length is not known
+_CLOSED_PER_REVIEW_MAX = 64  # to make room for the kernel's queue, whose length is not known
 _WARNING_PAUSE_S = 60
 
 _budgets: WeakSet[ConnectionBudget] = WeakSet()
@@ -146,7 +149,7 @@ class ConnectionBudget:
     # ---------------------------------------------------------------- making room
 
     def free_files(self, file_count: int) -> bool:
-        """Close idle connections so that so many files can be opened beside the spare. Return whether any was."""
+        """Close idle connections to make room for `file_count` files. Return whether any was closed."""
         self._counted_at = -math.inf
         missing_count = self.count_sockets() + file_count - self.sockets_max()
         return self._close_idle(missing_count, self.idle_sources) > 0
@@ -180,7 +183,10 @@ class ConnectionBudget:
         self.review()
 
     def _serve_waiting(self) -> None:
-        """A silent connection gets only a free place, so that idle connections do not replace each other."""
+        """Give the waiting connections free places, or the places of idle connections, which are closed for them.
+
+        A connection that has sent nothing gets only a free place, so that idle connections do not replace each other.
+        """
         requesting: dict[Entrance, list[_Waiting]] = {}
         for waiting in sorted(self._waiting, key=lambda waiting: not waiting.first_bytes):
             entrance = waiting.entrance
@@ -198,7 +204,11 @@ class ConnectionBudget:
         waiting.enter()
 
     def _refuse_overdue(self) -> None:
-        """If no place has become free for a whole wait, nodes and probes must not queue behind further such waits."""
+        """Refuse the connections that have waited for longer than CONNECTION_WAIT_MS.
+
+        If the kernel's queue is blocked and no connection has got a place for twice that time, requests are refused
+        without waiting. Otherwise nodes and health probes would be stuck behind them in that queue.
+        """
         overdue_at = self._loop.time() - limits.CONNECTION_WAIT_MS / 1_000
         is_stuck = self._is_queue_blocked and self._progress_at < overdue_at - limits.CONNECTION_WAIT_MS / 1_000
         for waiting in list(self._waiting):
@@ -207,6 +217,7 @@ class ConnectionBudget:
                 waiting.refuse()
 
     def _close_placeless(self) -> None:
+        """Close the oldest connections without a place whose grace period is over, to unblock the kernel's queue."""
         for closable in self._oldest(_CLOSED_PER_REVIEW_MAX, self._placeless.values()):
             self.note_closed("unknown")
             closable.close()
@@ -314,7 +325,7 @@ class _Waiting(asyncio.Protocol):
             transport.close()
 
     def refuse(self) -> None:
-        """Send the refusal. A peer that is still sending would lose it by a reset, so its connection lingers."""
+        """Send the refusal and close. If the peer is still sending, linger first: a reset would discard the refusal."""
         transport = self.transport
         self._budget._end_wait(self)
         transport.write(self.entrance.refusal())

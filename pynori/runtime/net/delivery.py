@@ -1,6 +1,7 @@
-"""What the kernel knows about the bytes that were written to a TCP connection, and how their end looks to the peer.
+"""Asks the kernel how much of a TCP connection's output the peer has received, and selects how the connection ends.
 
-The kernel holds up to megabytes for a slow reader, and tells the writer nothing until a large part of them is gone.
+The kernel buffers up to megabytes for a slow reader, and does not wake the writer until a large part of them is gone.
+So the writer alone cannot tell a slow reader from one that has stopped.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ def measure_delivery(transport: asyncio.Transport) -> Delivery | None:
 
 
 def set_reset_on_close(transport: asyncio.Transport, is_on: bool) -> None:
-    """Choose whether closing the socket, also by the death of the process, is an error for the peer or a clean end."""
+    """Choose whether the peer sees a reset or a clean end when the socket is closed, even by the process's death."""
     connection_socket = transport.get_extra_info("socket")
     if connection_socket is not None:
         with suppress(OSError):

@@ -1,10 +1,12 @@
-"""The client's side of an HTTP/1.1 connection that blocks: one request, then its answer.
+"""A blocking HTTP/1.1 client connection, which sends one request at a time and reads its response.
 
-httptools reads the answers. `http.client` takes longer for a head than a server for a small query. It also sends a body
-apart from its head, and a request that arrives in two pieces costs the server two reads.
+It replaces `http.client`, which takes longer to parse the headers than the server takes for a small query. That module
+also sends a body separately from its headers, which costs the server two reads. Here httptools parses the responses.
 
-Every failure is an OSError, after which the caller closes the connection. That includes a body without the end mark
-that its response has named, for a proxy may end a response in good order although the server has cut it.
+When the server aborts a streamed response, a proxy may still end it cleanly, so that it looks complete. A client can
+therefore ask for an *end mark*, a string that the server names in a header and appends to the complete body.
+
+Every failure, including a missing end mark, is an OSError, after which the caller must close the connection.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ _is_value = re.compile(r"[\t -~\x80-\xff]*").fullmatch
 
 
 class Incoming:
-    """An answer as far as it has arrived. fields: by lower-case name. The methods are callbacks of the parser."""
+    """The part of a response that has arrived. `fields` has its headers by lower-case name. The parser calls `on_*`."""
 
     __slots__ = ("fields", "has_ended", "keeps_alive", "parser", "pieces", "status")
 
@@ -54,7 +56,7 @@ class Incoming:
 
     def on_headers_complete(self) -> None:
         status = self.parser.get_status_code()
-        self.status = status if status >= 200 else 0  # the real answer follows an informational one
+        self.status = status if status >= 200 else 0  # The real response follows an informational one.
         self.keeps_alive = self.parser.should_keep_alive()
 
     def on_body(self, piece: bytes) -> None:
@@ -74,11 +76,11 @@ class Connection:
         if tls is not None and tls.token and address.is_secure:
             self._own_fields += f"Authorization: Bearer {tls.token}\r\n"
         self._answer = Incoming()
-        self.is_reusable = True  # it is open, and the last answer has been read to its end
+        self.is_reusable = True  # it is open, and the last response has been read to its end
 
     @property
     def status(self) -> int:
-        """Of the last answer."""
+        """The status code of the last response."""
         return self._answer.status
 
     @property
@@ -88,10 +90,10 @@ class Connection:
 
     @property
     def is_end_evident(self) -> bool:
-        """Whether `pieces` raises if the body of the last response is cut, whatever its format.
+        """Whether `pieces` is certain to raise if the body of the last response is truncated, whatever its format.
 
-        Chunks show a cut only if the server itself has made them. A proxy that speaks HTTP/1.0 to the server makes
-        its own, and ends them in good order.
+        Chunked encoding reveals a truncation only if the server itself has made the chunks. A proxy that speaks
+        HTTP/1.0 to the server makes its own, and ends them cleanly.
         """
         fields = self._answer.fields
         if "content-length" in fields or self.end_mark:
@@ -106,7 +108,10 @@ class Connection:
     def ask(
         self, method: str, target: str, body: bytes | Iterable[bytes] | None, fields: Mapping[str, str]
     ) -> tuple[int, dict[str, str]]:
-        """Send a request; returns status and fields of its answer. ConnectionResetError: not a byte has come."""
+        """Send a request, and return the status and headers of its response. `pieces` then reads the body.
+
+        Raises ConnectionResetError if the connection is closed before any byte of the response has arrived.
+        """
         if not _is_target(target) or not _is_value("".join(fields.values())):
             raise ConnectionError("the path or a header field has characters that HTTP does not allow")
         self.is_reusable = False
@@ -124,7 +129,8 @@ class Connection:
                 raise (ConnectionError if head_bytes else ConnectionResetError)("the connection was closed")
             head_bytes += size
         if method == "HEAD":
-            answer.parser, answer.has_ended = httptools.HttpResponseParser(answer), True  # the other waits for a body
+            # The old parser would wait for a body, so replace it.
+            answer.parser, answer.has_ended = httptools.HttpResponseParser(answer), True
             answer.fields.pop(_MARK_NAME, None)
         return answer.status, answer.fields
 
@@ -157,6 +163,7 @@ class Connection:
             raise ConnectionError("the response is incomplete")
 
     def _pieces_before(self, mark: bytes) -> Iterator[bytes]:
+        """Yield the body, holding back its last bytes, and raise ConnectionError unless those are the end mark."""
         held = b""
         for piece in self._framed_pieces():
             held += piece

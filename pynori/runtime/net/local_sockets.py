@@ -1,6 +1,7 @@
-"""Sockets and locks in a folder, by which the processes of one user meet.
+"""Unix sockets and file locks, through which the processes of one user coordinate their use of a folder.
 
-The child of a fork closes its copies of them. They would else outlive the parent, and others would wait for it.
+The child of a fork closes its copies of them. Otherwise they would outlive the parent, and other processes would keep
+waiting for it.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ class FileLock:
 
     @classmethod
     def take(cls, path: Path) -> FileLock | None:
-        """None: somebody has it. A missing file is made. Raises: OSError."""
+        """Lock a file or folder without waiting, or return None if it is locked already.
+
+        A missing file is created. Raises: OSError.
+        """
         lock = cls(os.open(path, os.O_RDONLY if path.is_dir() else os.O_RDWR | os.O_CREAT, 0o600))
         try:
             fcntl.flock(lock._descriptors[0], fcntl.LOCK_EX | fcntl.LOCK_NB)
@@ -72,7 +76,7 @@ def accept(listener: socket.socket) -> socket.socket:
 
 
 def connect(path: Path, timeout_ms: float) -> socket.socket:
-    """The time limit also holds for each read and write. Raises: OSError."""
+    """Connect to the socket at `path`. The timeout also applies to each later read and write. Raises: OSError."""
     with _socket_for(path) as (connection, address):
         connection.settimeout(timeout_ms / 1_000)
         connection.connect(address)
@@ -81,7 +85,10 @@ def connect(path: Path, timeout_ms: float) -> socket.socket:
 
 @contextlib.contextmanager
 def _socket_for(path: Path) -> Iterator[tuple[socket.socket, str]]:
-    """A new socket, which an error closes, and an address of the path that is short enough."""
+    """Yield a new socket, which is closed if the block raises, and an address for `path`.
+
+    A path that is too long for a socket's address is reached through a descriptor of its folder in /proc.
+    """
     folder = os.open(path.parent, os.O_PATH)
     try:
         with contextlib.ExitStack() as on_error:
@@ -95,5 +102,5 @@ def _socket_for(path: Path) -> Iterator[tuple[socket.socket, str]]:
 
 
 def take_over(connection: socket.socket) -> socket.socket:
-    """The same connection as a new object, so that closing the given one leaves it open."""
+    """Move a connection to a new socket object, so that closing the given object leaves it open."""
     return socket.socket(fileno=connection.detach())

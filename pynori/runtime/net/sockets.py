@@ -29,7 +29,7 @@ from pynori.runtime.net.tls import Handshake, Handshakes
 if TYPE_CHECKING:
     from pynori_core.net import Network
 
-_LISTENING = "0A"
+_LISTENING = "0A"  # the state of a listening socket in /proc/net/tcp
 
 
 def port_owner(port: int) -> str | None:
@@ -74,15 +74,19 @@ _NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_L
 
 
 class HandshakeFailed(ConnectionError):
-    """Somebody answers at an https address, but does not speak TLS or is not trusted."""
+    """The peer at an https address was reached, but does not speak TLS or is not trusted."""
 
 
 @dataclass(slots=True)
 class ClientTls:
-    """What a caller shows at an https address, and whom it trusts. Without one it trusts what the system does."""
+    """The certificate that a client presents at an https address, and the servers that it trusts.
 
-    context: ssl.SSLContext | None  # checks issuer, dates and host; None: only a node will do
-    # A node also takes a peer that no authority vouches for, if it knows that very certificate.
+    A connection that is made without a `ClientTls` trusts the system's certificate authorities.
+    """
+
+    context: ssl.SSLContext | None  # checks issuer, dates and host; None: only `is_node` can accept a peer
+    # A node also accepts a peer that no authority has signed, if `is_node` recognizes its exact certificate. Such a
+    # connection uses the context `unchecked`, which verifies nothing itself.
     unchecked: ssl.SSLContext | None = None
     is_node: Callable[[bytes], bool] | None = None
     # The API token that a client sends with each request. Being a part of this, it never goes out without TLS.
@@ -90,7 +94,10 @@ class ClientTls:
 
 
 def only_nodes(tls: ClientTls | None) -> ClientTls | None:
-    """The TLS of one call within the cluster. An authority also vouches for replaced certificates, so none counts."""
+    """Return TLS settings that accept only the known certificates of nodes, for a call within the cluster.
+
+    Certificate authorities are not trusted here, because they also vouch for certificates that have been replaced.
+    """
     return None if tls is None else replace(tls, context=None)
 
 
@@ -170,7 +177,7 @@ def _listening_socket(family: socket.AddressFamily, target: tuple[object, ...]) 
 
 
 def require_free(address: Address) -> None:
-    """Check whether `listen` would succeed. Raises: as `listen`."""
+    """Check whether `listen` could bind an address, and raise the same OSError if not."""
     try:
         family, kind, protocol, _, target = socket.getaddrinfo(
             address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
@@ -184,7 +191,7 @@ def require_free(address: Address) -> None:
 
 
 def _cannot_listen(address: Address, error: OSError) -> OSError:
-    """The error with a sentence that names the process at the port."""
+    """Return an OSError that explains why listening has failed. If the port is in use, it names the process."""
     if error.errno == errno.EADDRINUSE:
         owner = port_owner(address.port) or "another process"
         return OSError(error.errno, f"port {address.port} of {address.host} is in use by {owner}")
@@ -210,6 +217,7 @@ async def dial(
 async def _dial_secure(
     address: Address, make: Callable[[], AnyProtocol], tls: ClientTls
 ) -> tuple[asyncio.Transport, AnyProtocol]:
+    """Connect with TLS. Verify the peer by its authority first, and then connect again to check it as a known node."""
     loop = asyncio.get_running_loop()
     refusal = OSError(_NOT_A_NODE)
     if tls.context is not None:
@@ -273,9 +281,12 @@ def _wrapped(connected: socket.socket, host: str, tls: ClientTls) -> ssl.SSLSock
 def post_to_service(
     url: str, json: bytes, key: str | None, timeout_ms: int, size_bytes_max: int
 ) -> tuple[int, bytes, str]:
-    """Send JSON to a service of others, also over TLS, and wait for the status, the body cut off, and Retry-After.
+    """POST JSON to a third-party service, over HTTP or HTTPS. Blocks.
 
-    key: a bearer token, which follows no redirection. Raises: OSError.
+    Returns the status, at most `size_bytes_max` bytes of the body, and the Retry-After header of an error response.
+    `key` is sent as a bearer token, but not after a redirect.
+
+    Raises: OSError.
     """
     from http.client import HTTPException
     from urllib.error import HTTPError
@@ -308,10 +319,12 @@ def _not_reached(address: Address, error: OSError, timeout_ms: int) -> Connectio
 
 
 def peer_has_gone(transport: asyncio.BaseTransport, *, probe: bool) -> bool:
-    """Whether a peer that sends no more has also stopped reading. Only data tells that: a closed socket resets.
+    """Return whether a peer that has stopped sending has closed its socket entirely, and so no longer reads.
 
-    probe: send such data, one urgent byte, which is no part of what a peer reads. A connection takes one probe only,
-    since a second urgent byte would put the first into the stream. The reset may come after this call.
+    The only way to find out is to send data, to which a closed socket responds with a reset. With `probe`, this
+    function sends one urgent (out-of-band) byte, which is not part of the stream that the peer reads. The reset may
+    arrive only after the call has returned. Probe a connection only once, since a second urgent byte would push the
+    first into the stream.
     """
     own = transport.get_extra_info("socket")
     if own is None:

@@ -1,8 +1,8 @@
-"""The handshakes of accepted connections: which certificate the server shows, and how long they may take.
+"""Manages the TLS handshakes of accepted connections: which certificate the server shows, and how long they may take.
 
-The transport (`pynori_core.net`) speaks TLS. A connection gets its protocol when the handshake has succeeded, so the
-protocol hears nothing of a peer that fails before. The transport then knows the extra information "peer_certificate"
-(DER or None), whose key the peer has.
+The transport (`pynori_core.net`) does the TLS itself. A connection gets its real protocol only when the handshake has
+succeeded, so that protocol never sees a peer that fails earlier. From then on, the transport's extra information
+"peer_certificate" is None, or the DER of a certificate whose private key the peer has proved to hold.
 """
 
 from __future__ import annotations
@@ -29,9 +29,10 @@ _STALLED_S = 15  # Beyond HANDSHAKES_MAX, an older handshake gives its memory to
 
 
 class Handshakes:
-    """The connections of one address whose handshake has not ended. `budget` bounds their number.
+    """The unfinished handshakes of one address. `budget` bounds their number.
 
-    `choose_context` is told whether the caller asks for NODE_PROTOCOL. A peer that does not speak TLS gets `not_tls`.
+    `choose_context` is told whether the client asks for NODE_PROTOCOL. A peer that does not speak TLS is sent the bytes
+    `not_tls`.
     """
 
     def __init__(
@@ -40,7 +41,8 @@ class Handshakes:
         self.choose_context = choose_context
         self.not_tls = not_tls
         self.failed = 0
-        # The kernel keeps a silent connection for so long without an open file, so a slow client need not make room.
+        # The value of TCP_DEFER_ACCEPT. For this long the kernel keeps a connection that has sent nothing, without
+        # using an open file, so a slow client does not have to be closed to make room.
         self.deferral_s = 0 if budget is None else limits.HANDSHAKE_TIMEOUT_MS // 1_000
         self._budget = budget
         self._waiting: dict[Handshake, asyncio.TimerHandle] = {}  # the oldest first
@@ -62,7 +64,7 @@ class Handshakes:
                 self._budget.note_closed("unknown")
 
     def hold(self, handshake: Handshake, grace_s: float) -> None:
-        """Let a handshake keep its open file for so long from now, even if others wait for one."""
+        """Let a handshake keep its open file for `grace_s` from now, even if other connections wait for one."""
         if self._budget is not None:
             self._budget.hold(handshake.transport, grace_s, partial(self._cut, handshake, "others wait for its file"))
 
@@ -122,7 +124,7 @@ class Handshake(asyncio.Protocol):
         protocol.connection_made(self.transport)
 
     def handshake_failed(self, cause: str) -> None:
-        """Turn the peer away, unless it has left, which an empty cause says."""
+        """Turn the peer away. An empty `cause` means that the peer has left, so the socket is simply closed."""
         if cause:
             self._turn_away(b"", cause)
         else:
@@ -132,7 +134,7 @@ class Handshake(asyncio.Protocol):
         self._handshakes.remove(self)
 
     def _turn_away(self, response: bytes, cause: str) -> None:
-        """The socket stays until the peer has read the response and closes, or the time of a handshake is over."""
+        """Send a last response. The socket stays open until the peer closes it, or the handshake times out."""
         self.is_turned_away = True
         self._handshakes.hold(self, _HELLO_GRACE_S)
         self._handshakes.note_failure(self, cause)

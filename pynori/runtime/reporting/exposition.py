@@ -1,7 +1,7 @@
-"""Writes counters, gauges and histograms as prometheus-client does, several times faster.
+"""Writes counters, gauges and histograms in Prometheus's text format, several times faster than prometheus-client.
 
 A node with 100 databases has thousands of series, and is scraped on its event loop. The library checks and escapes
-every name of every sample; here a set of labels is spelt once for all families that have it.
+every name of every sample. Here each set of labels is formatted once, for all families that have it.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _IN_LABEL = _IN_HELP | {ord('"'): '\\"'}
 
 
 def exposition(families: Iterable[Metric]) -> bytes:
-    """The text format of Prometheus. Names of metrics and labels are the program's own, and need no escapes."""
+    """Return the text of a scrape. Names of metrics and labels are not escaped, since they never come from users."""
     lines = []
     spelt: dict[tuple[tuple[str, str], ...], str] = {(): ""}
     numbers: dict[float, str] = {}
@@ -37,7 +37,7 @@ def exposition(families: Iterable[Metric]) -> bytes:
 
 
 def filled(family: Metric, rows: Iterable[tuple[dict[str, str], float]]) -> Metric:
-    """A counter or a gauge with these labels and values. Unlike `add_metric`, it lets families share their labels."""
+    """Set the samples of a counter or a gauge, and return it. Unlike `add_metric`, this lets families share labels."""
     name = f"{family.name}_total" if family.type == "counter" else family.name
     family.samples = [Sample(name, labels, value) for labels, value in rows]
     return family

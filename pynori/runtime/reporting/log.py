@@ -1,11 +1,12 @@
-"""Log lines on stderr, as short text or as JSON objects, and in files where a folder is given.
+"""Writes log lines to stderr, as short text or as JSON objects, and to files if a folder is configured.
 
-A line has a time, a level, a source (the part of the program), the node, a message and named fields. Levels are trace,
-debug, info, warn and error; a start without problems writes no warnings. A full or closed stream raises no error, for
-it must not fail the work that is reported. One that stands still loses lines: see `log_output.py`.
+A line has a time, a level, a source (the part of the program), the node, a message and named fields. The levels are
+trace, debug, info, warn and error, and a start without problems writes no warnings. Logging to a full or closed stream
+raises no error, because it must not fail the work that is being reported. If the stream blocks, lines are dropped (see
+`log_output.py`).
 
-Names that users give may hold anything, also line breaks and the sequences that command a terminal. Every line passes
-`one_line`, which shows such characters as escapes, and `mask_tokens`.
+Names that users choose may contain anything, including line breaks and terminal control sequences. Every line therefore
+passes through `one_line`, which escapes such characters, and through `mask_tokens`.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ RECENT = Ring[tuple[int, str]](limits.LOG_LINES_KEPT)  # the level and the JSON 
 _name_nodes: Callable[[str], str] = str  # set once, by `name_nodes`
 
 
-# Characters that end a line for some reader, command a terminal, turn the direction of a text, or are half a pair.
+# Line breaks of any kind, terminal control characters, characters that change the text direction, and surrogates.
 _ESCAPES = {
     code: f"\\u{code:04x}"
     for codes in ((0, 32), (127, 160), (0x2028, 0x202F), (0x2066, 0x206A), (0xD800, 0xE000))
@@ -54,7 +55,7 @@ def mask_tokens(text: str) -> str:
 
 
 def one_line(text: str) -> str:
-    """The text with an escape, as JSON has it, for each character that does more than stand in its line."""
+    """Replace line breaks, control characters and the like with their JSON escapes."""
     return text if text.isprintable() else text.translate(_ESCAPES)
 
 
@@ -127,7 +128,7 @@ def warn(source: str, message: str, **fields: Any) -> None:
 
 
 def error(source: str, message: str, **fields: Any) -> None:
-    """A line about something that failed; the field `error` takes the exception."""
+    """Log a failure. Pass the exception as the field `error`."""
     _write("error", source, message, fields)
 
 
@@ -171,7 +172,7 @@ class JsonFormatter(logging.Formatter):
                 line[name] = value
         try:
             text = msgspec.json.encode(line, enc_hook=str)
-        except UnicodeEncodeError:  # a text holds half a pair
+        except UnicodeEncodeError:  # A string has a lone surrogate.
             text = msgspec.json.encode({name: one_line(str(value)) for name, value in line.items()})
         return mask_tokens(one_line(text.decode("utf-8")))
 
@@ -195,5 +196,5 @@ class TextFormatter(logging.Formatter):
         stacks = [v for v in fields.values() if isinstance(v, BaseException) and v.__traceback__ is not None]
         if stacks and record.levelno >= logging.ERROR:
             stack = "".join(traceback.format_exception(stacks[0])).rstrip()
-            text += "".join(f"\n  {one_line(line)}" for line in stack.split("\n"))  # nothing there looks like a line
+            text += "".join(f"\n  {one_line(line)}" for line in stack.split("\n"))  # indented, unlike a log line
         return mask_tokens(text)

@@ -1,4 +1,4 @@
-"""Writes log lines in a thread of their own, so that a pipe or a disk that stands still does not stop the program."""
+"""Writes log lines in a separate thread, so that a blocked pipe or disk does not stop the program."""
 
 from __future__ import annotations
 
@@ -9,11 +9,11 @@ import queue
 import threading
 
 STALL_S = 0.5  # a caller waits so long for its line; after that, nobody waits until the output has caught up
-BACKLOG_LINES_MAX = 1_000  # that are kept meanwhile
+BACKLOG_LINES_MAX = 1_000  # the most lines that are queued while the output is stalled
 
 
 class DescriptorHandler(logging.Handler):
-    """Writes to a file descriptor without a buffer, whose lock a stalled thread would hold when the program ends."""
+    """Writes to a file descriptor unbuffered, since a blocked thread would hold a buffer's lock at exit."""
 
     def __init__(self, descriptor: int) -> None:
         super().__init__()
@@ -26,7 +26,7 @@ class DescriptorHandler(logging.Handler):
 
 
 class DroppingHandler(logging.Handler):
-    """Hands each line to another handler, and waits for it, so lines keep their order and outlast a crash.
+    """Hands each line to another handler in a thread, and waits until it is written, so that it survives a crash.
 
     While that handler is stalled, lines queue up, and those beyond BACKLOG_LINES_MAX are dropped and counted. The next
     line that gets through is preceded by the count. `emit` runs under the lock of this handler, which guards the count.

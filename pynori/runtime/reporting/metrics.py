@@ -40,7 +40,7 @@ class RequestCounters:
         self.failed_sum_ms = 0.0
 
     def observe(self, duration_ms: float, failed: bool = False) -> None:
-        """Count one request. `failed`: answered with an error of the server's or the caller's making."""
+        """Count one request. `failed` means that it got an error, whether the server or the client was at fault."""
         bucket = bisect_left(DURATION_BOUNDS_MS, duration_ms)
         if failed:
             self.failed[bucket] += 1
@@ -82,14 +82,14 @@ class Metrics(Collector):
         return counters
 
     def key_requests(self, operation: str, status: str) -> RequestCounters:
-        """The same for the key-value service, whose series have the further label `status` for the outcome."""
+        """Return the counters of a key-value operation. These series also have the label `status`, for the outcome."""
         counters = self._key_requests.get((operation, status))
         if counters is None:
             counters = self._key_requests[operation, status] = RequestCounters(operation)
         return counters
 
     def all_requests(self) -> list[tuple[str, RequestCounters]]:
-        """Each with its `status`; "" for those of HTTP."""
+        """Return all counters, each after its `status` label, which is "" for HTTP requests."""
         of_keys = [(status, counters) for (_, status), counters in self._key_requests.items()]
         return [("", counters) for counters in self._requests.values()] + of_keys
 
@@ -101,7 +101,7 @@ class Metrics(Collector):
         return self._clock.monotonic_ms() - self._started_ms
 
     def render(self) -> bytes:
-        """The text that `/metrics` answers, `text/plain; version=1.0.0; charset=utf-8`."""
+        """Return the body of `/metrics`, whose type is `text/plain; version=1.0.0; charset=utf-8`."""
         return exposition(self.collect())
 
     def collect(self) -> Iterator[Metric]:

@@ -1,12 +1,15 @@
-"""`NodeNames`: the one name by which people know each node, and the way from that name to the node's tag.
+"""Translates between the tags of nodes and the names by which people know them.
 
-A node's name is its NodeId, or else its tag. The program, its files and its JSON fields use tags, and so do messages
-when they are written. `apply` puts the names in where a message leaves the server: in the log, in problems and in
-errors. A message must therefore say "node B", "nodes A, B" or "A and B reach it", and put text from users in quotes.
-Messages about documents, keys, queries, indexes and scripts can repeat such text in any form, so they are left alone.
+Every node has a *tag*, such as "B", and may also have a NodeId. Its *name* is its NodeId, or else its tag. The program,
+its files and its JSON fields use tags, and so does the code that composes a message. `apply` replaces them with names
+where the message leaves the server: in the log, in problems and in errors.
+
+`apply` finds tags by their context. A message must therefore say "node B", "nodes A, B" or "A and B reach it", and put
+text from users in quotes. Messages about documents, keys, queries, indexes and scripts can repeat such text in any
+form, so they are left alone.
 
 A NodeId that can be mistaken for the tag of another node is not used as a name. So a name never looks like the tag of
-another node, and `apply` may see a message twice.
+another node, and it is safe to pass a message through `apply` twice.
 """
 
 from __future__ import annotations
@@ -21,7 +24,8 @@ from pynori.runtime.reporting.problems import Problem
 BY_TAG = "tag:"  # a prefix which says that a tag follows
 BY_ID = "id:"  # a prefix which says that a NodeId follows
 
-# Where names are put in: the sources of log lines, the beginnings of routes, and all problems but of these kinds.
+# Names replace tags in log lines from LOG_SOURCES, in the errors of routes that begin with ROUTE_PREFIXES, and in all
+# problems whose kind does not begin with one of PROBLEMS_WITH_USERS_TEXT.
 LOG_SOURCES = frozenset(
     ("backup", "cluster", "databases", "gossip", "raft", "replication", "serve", "shards", "snapshots", "supervisor")
 )

@@ -1,1 +1,1 @@
-"""Who gets a thread, a processor or memory next: jobs, thread pools, fair shares and budgets."""
+"""Decides which work gets a thread, a processor or memory next: jobs, thread pools, fair shares and budgets."""

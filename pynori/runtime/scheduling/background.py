@@ -1,7 +1,8 @@
-"""The priority of a database among the others of its node, and the rate of its background I/O.
+"""Holds each database's priority among the others of its node, and limits the rate of its background I/O.
 
-Indexing, backups and scrubbing charge the bytes that they have moved, and pause until the rate has paid for them. So
-the limit holds on average, and one step may exceed it.
+After each step, indexing, backups and scrubbing call `charge` with the bytes that they have read or written. The bytes
+are a debt that is paid off at the configured rate, and the caller pauses until it is. So the limit holds on average,
+although one step may exceed it.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ PRIORITIES: Final = {"High": HIGH, "Normal": NORMAL, "Low": LOW}
 
 
 class Background:
-    """Of one database. Any thread may use it. bytes_per_s: 0 is no limit."""
+    """The priority and the I/O rate of one database. Any thread may use it. A `bytes_per_s` of 0 means no limit."""
 
     def __init__(self, now_ms: Callable[[], float] = lambda: 0.0) -> None:
         self.priority = NORMAL
@@ -26,7 +27,7 @@ class Background:
         self._paid_ms = now_ms()
 
     def charge(self, size_bytes: int = 0) -> float:
-        """Count bytes that were moved. Returns the milliseconds until all are paid for, at the present rate."""
+        """Count bytes of I/O, and return for how many milliseconds the caller should pause to stay within the rate."""
         with self._lock:
             if not (rate := self.bytes_per_s / 1_000):
                 self._owed_bytes = 0.0
@@ -42,4 +43,5 @@ BY_DATABASE_ID: Final[dict[str, Background]] = {}  # of the databases that a ser
 
 
 def background_of(database_id: str) -> Background:
+    """Return the `Background` of a database. One that no server has open gets normal priority and no limit."""
     return BY_DATABASE_ID.get(database_id, _UNLIMITED)

@@ -1,7 +1,7 @@
-"""The threads of a server's event loop, of which one database takes only its share.
+"""The thread pool of a server's event loop, in which each database can occupy only its share of the threads.
 
-A task says whose work it does by `work_for`, and the tasks that it starts inherit that. Calls beyond the owner's share
-wait in a queue of their own, so they keep no other owner waiting.
+A task calls `work_for` to name its *owner*, the database for which it works, and the tasks that it starts inherit that.
+Calls beyond an owner's share wait in that owner's own queue, so they keep no other owner waiting.
 """
 
 from __future__ import annotations
@@ -29,12 +29,12 @@ def work_for(database_name: str) -> None:
 
 
 class FairPool(ThreadPoolExecutor):
-    """share: threads of one owner."""
+    """A pool that runs at most `share` calls of one owner at a time."""
 
     def __init__(self, share: int = POOL_THREADS, threads_max: int = POOL_THREADS_MAX) -> None:
         super().__init__(threads_max, "pynori-pool")
         self._share = share
-        self._lock = threading.Lock()  # over the next two
+        self._lock = threading.Lock()  # guards `_counts` and `_waiting`
         self._counts = Counter[str]()  # of the calls that run or wait
         self._waiting: defaultdict[str, deque[Callable[[], None]]] = defaultdict(deque)
 
@@ -50,7 +50,10 @@ class FairPool(ThreadPoolExecutor):
         return future
 
     def _work(self, owner: str, run: Callable[[], None] | None) -> None:
-        """Run a call. The owner's next one goes behind those of others, unless the pool is shutting down."""
+        """Run a call, and then put the owner's next waiting call at the end of the pool's queue.
+
+        A pool that is shutting down refuses that with RuntimeError. The call then runs in this thread.
+        """
         while run is not None:
             run()
             run = self._next(owner)
@@ -62,6 +65,7 @@ class FairPool(ThreadPoolExecutor):
                 continue
 
     def _next(self, owner: str) -> Callable[[], None] | None:
+        """Count one call of an owner as finished, and return the owner's next waiting call, if any."""
         with self._lock:
             self._counts[owner] -= 1
             if not self._counts[owner]:

@@ -1,11 +1,12 @@
-"""Chooses the moments of a server's full garbage collections, each of which holds up every request.
+"""Chooses when a server runs full garbage collections, each of which holds up every request.
 
-Python starts one when many objects have been made. That is in the middle of a large request, whose objects it then
-walks for nothing: they go by their counts. Here it waits until they have gone.
+Python starts one when many objects have been allocated. That tends to be in the middle of a large request, whose
+objects it then traverses for nothing, since reference counting is about to free them. This module turns automatic full
+collections off, polls instead, and collects once the number of allocated blocks has dropped again.
 
 The same holds for young objects. A few dozen requests that wait for one sync hold more of them than Python's threshold,
-so each batch would be walked several times. The threshold is raised, and what Python would have collected meanwhile is
-collected at the next poll.
+so each batch would be traversed several times. The threshold is raised, and what Python would have collected meanwhile
+is collected at the next poll.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ YOUNG_COLLECTIONS_MAX = 1  # before the middle generation is collected too; a lo
 
 
 class FullCollections:
-    """Belongs to the event loop."""
+    """Schedules the garbage collections of the process. It belongs to the event loop."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -32,7 +33,7 @@ class FullCollections:
         self._next_ms = self._wanted_ms = clock.monotonic_ms()
 
     async def run(self) -> None:
-        """Until cancelled. A Python that collects in increments, and so has no third threshold, is left alone."""
+        """Poll until cancelled. Do nothing on a Python with incremental collection, which has no third threshold."""
         if not self._thresholds[2]:
             return
         gc.set_threshold(max(self._thresholds[0], YOUNG_OBJECTS_MAX), YOUNG_COLLECTIONS_MAX, NEVER)
@@ -50,7 +51,10 @@ class FullCollections:
             gc.collect(1)
 
     def look(self) -> None:
-        """Collect if it is due and cheap, or overdue."""
+        """Run a full collection if one is due, unless memory use is high and it can still be postponed.
+
+        The pause before the next collection is a multiple of the time that this one took, up to GARBAGE_WAIT_MS.
+        """
         now_ms, blocks = self._clock.monotonic_ms(), sys.getallocatedblocks()
         self._blocks = min(self._blocks, blocks)
         if gc.get_count()[2] <= self._thresholds[2] or now_ms < self._next_ms:

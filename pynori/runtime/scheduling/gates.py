@@ -1,7 +1,9 @@
-"""Counts the connections of a database and its requests under way, and refuses those beyond its limits.
+"""Limits the open connections and the running requests of each database. A *gate* counts those of one database.
 
-Nothing reports its end here, so no place can be lost: a gate that seems full looks which connections have closed or
-fallen idle. A connection runs one request at a time, so busy connections are the requests under way.
+Connections and requests do not report their end, so a missed report cannot leak a slot. Instead, a gate that seems full
+checks which of its connections have closed or become idle. A connection runs one request at a time, so the number of
+busy connections is the number of running requests.
+
 Everything here belongs to the event loop.
 """
 
@@ -22,11 +24,11 @@ class Client(Protocol):
 
     @property
     def is_at_work(self) -> bool:
-        """Whether a request is arriving, running or being answered."""
+        """Whether a request is being received, run or responded to."""
 
 
 class Gate:
-    """That of one database."""
+    """The limits and the counts of one database."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -36,7 +38,7 @@ class Gate:
         self.refusals = Counter[str]()  # by setting
 
     def connect(self, transport: asyncio.BaseTransport) -> None:
-        """Count a connection. Raises: Overloaded."""
+        """Count a connection, or raise Overloaded if the database has too many."""
         if not self.connections_max or transport in self.connections:
             return
         if len(self.connections) >= self.connections_max:
@@ -46,7 +48,7 @@ class Gate:
         self.connections.add(transport)
 
     def begin(self, client: Client) -> None:
-        """Count a request. Raises: Overloaded."""
+        """Count a request, or raise Overloaded if too many are running."""
         if not self.requests_max:
             return
         if client not in self.busy and not self._has_place():
@@ -54,12 +56,12 @@ class Gate:
         self.busy.add(client)
 
     def leave(self, client: Client, transport: asyncio.BaseTransport) -> None:
-        """A connection has turned to another database."""
+        """Stop counting a connection, because it now uses another database."""
         self.connections.discard(transport)
         self.busy.discard(client)
 
     def tidy(self) -> None:
-        """Bring the counts up to date, and keep no connection that has ended."""
+        """Bring the counts up to date by dropping closed connections and finished requests."""
         self._drop_closed()
         self._drop_idle()
 
@@ -80,7 +82,7 @@ class Gate:
 
 
 class Gates:
-    """Those of one node. A gate outlives the unloading of its database, as connections do."""
+    """The gates of one node. A gate outlives the unloading of its database, as connections do."""
 
     def __init__(self) -> None:
         self.by_name: dict[str, Gate] = {}  # by lower-case name; only of databases with one of the two limits
@@ -91,6 +93,7 @@ class Gates:
             del self.by_name[name]
 
     def follow(self, name: str, connections_max: int, requests_max: int) -> None:
+        """Apply a database's current limits. If both are 0, which means no limit, the database needs no gate."""
         gate = self.by_name.pop(name.lower(), None) or Gate(name)
         gate.connections_max, gate.requests_max = connections_max, requests_max
         if connections_max or requests_max:

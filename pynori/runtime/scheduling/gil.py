@@ -1,4 +1,8 @@
-"""Works off long lists in steps. Native code keeps the GIL for a whole call, also in a thread."""
+"""Sorts, encodes and decodes large inputs in steps, so that other threads can get the GIL in between.
+
+Native code such as `sorted` or msgspec keeps the GIL for a whole call. One call on a large input would therefore block
+the event loop, even from another thread.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ async def run(is_long: bool, work: Callable[[], Item]) -> Item:
 
 
 def in_steps(items: Iterable[Item]) -> Iterator[list[Item]]:
-    """The items in lists of GIL_STEP_ITEMS."""
+    """Yield the items in lists of at most GIL_STEP_ITEMS."""
     rest = iter(items)
     while step := list(islice(rest, GIL_STEP_ITEMS)):
         yield step
@@ -36,13 +40,13 @@ def in_slices(data: bytes, start: int = 0) -> Iterator[bytes]:
 
 
 def in_order(texts: Iterable[str]) -> Iterator[str]:
-    """The texts, sorted, and each once."""
+    """Return the strings in sorted order, without duplicates."""
     runs = [sorted(step) for step in in_steps(texts)]
     return (text for text, _ in groupby(runs[0] if len(runs) == 1 else heapq.merge(*runs)))
 
 
 def encoded(items: Iterable[Any]) -> bytes:
-    """The JSON of an array."""
+    """Encode the items as a JSON array."""
     rest = iter(items)
     first_step = list(islice(rest, GIL_STEP_ITEMS))
     if len(first_step) < GIL_STEP_ITEMS:
@@ -53,7 +57,11 @@ def encoded(items: Iterable[Any]) -> bytes:
 
 
 def decoded(decode: Callable[[bytes], Item], text: bytes, raw_names: tuple[bytes, ...]) -> Item:
-    """`decode(text)` for structs whose fields of these names are `msgspec.Raw`. Large objects there bypass msgspec."""
+    """Return `decode(text)`, for structs whose fields named in `raw_names` have the type `msgspec.Raw`.
+
+    msgspec would hold the GIL while it skips over a large object in such a field. Each of those is therefore replaced
+    with a small, unique *mark* before decoding, and put back into the struct afterwards.
+    """
     if len(text) <= GIL_STEP_SIZE_BYTES:
         return decode(text)
     from pynori_core.bulk import large_objects
@@ -69,11 +77,11 @@ def decoded(decode: Callable[[bytes], Item], text: bytes, raw_names: tuple[bytes
         return decode(text)
     made = decode(b"".join([*pieces, view[done:]]))
     _put_back(made, kept)
-    return decode(text) if kept else made  # one of them was not the value of such a field
+    return decode(text) if kept else made  # A leftover mark was not in a Raw field, so start again.
 
 
 def _put_back(value: object, kept: dict[bytes, msgspec.Raw]) -> None:
-    """Replace the marks in a struct by what they stand for, and take that out of `kept`."""
+    """Replace the marks in a decoded value with the objects that they stand for, and remove those from `kept`."""
     if isinstance(value, list):
         for each in value:
             _put_back(each, kept)
@@ -87,7 +95,10 @@ def _put_back(value: object, kept: dict[bytes, msgspec.Raw]) -> None:
 
 
 def joined_object(members: Mapping[str, bytes]) -> bytes:
-    """The JSON of an object from that of its values. Python joins large bytes without the GIL, and formats with it."""
+    """Build a JSON object from values that are already JSON.
+
+    This uses `join`, because Python releases the GIL to join large bytes, but not to format them.
+    """
     pieces: list[bytes] = []
     for name, text in members.items():
         pieces += b",", msgspec.json.encode(name), b":", text

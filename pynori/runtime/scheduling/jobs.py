@@ -1,10 +1,12 @@
-"""Blocking work that can be ended from outside: by a request, by a client that has gone, or by its time.
+"""Jobs: blocking work that can be stopped by a request, by the disconnection of its client, or by a time limit.
 
-A job runs in steps, one at a time, each in some thread. Long loops and waits within a step call `check`, which knows
-the job of its thread. Native code cannot call it, so the job tells a brake how much time is left.
+A job runs in *steps*, one at a time, each of which may use a different thread. Stopping is cooperative: long loops and
+waits within a step call `check`, which raises if the current job has to end. Native code cannot call `check`. For it,
+the job has a *brake*, a function that is told how much time is left, and that stops the native work after that.
 
-A limit that users meet counts CPU time: that of the step's thread, and what child processes `charge`. So a step is not
-late because the machine is crowded. A limit that only moves work to another thread counts the time on the wall.
+Time limits that users can run into count CPU time: that of the step's thread, plus what child processes report through
+`charge`. So a step does not time out merely because the machine is overloaded. A limit that only decides when work
+moves to another thread counts wall-clock time.
 """
 
 from __future__ import annotations
@@ -26,17 +28,20 @@ POLL_MS: Final = 50  # how soon a blocked step notices that its job has ended
 
 _now_ms = SystemClock().monotonic_ms
 _current: ContextVar[Job | None] = ContextVar("job", default=None)
-_charging = threading.Lock()  # over `_charged_ms` of all jobs
+_charging = threading.Lock()  # guards `_charged_ms` of all jobs
 
 
 class Brake(Protocol):
-    """Ends native work after some milliseconds: on the wall, or of the calling thread's CPU time."""
+    """Stops native work after some milliseconds of wall-clock time or, with `of_cpu`, of its thread's CPU time."""
 
     def __call__(self, milliseconds: float, of_cpu: bool = False) -> None: ...
 
 
 class Job:
-    """owner: whose share of the node the work takes. close: gives back what the job holds between its steps."""
+    """A unit of work that can be cancelled.
+
+    `owner` says whose share of the node the work uses. `close`, if set, releases what the job holds between its steps.
+    """
 
     __slots__ = (
         "_brake",
@@ -57,7 +62,7 @@ class Job:
         self.close: Callable[[], None] | None = None
         self.memory: Account | None = None  # of a query whose database has a limit
         self._brake: Brake | None = None
-        self._end_ms = math.inf  # on the wall; under a limit of CPU time, the earliest at which it may be used up
+        self._end_ms = math.inf  # the deadline; under a CPU limit, the earliest time at which that may be used up
         self._cpu_ms_max: float | None = None  # None: the step has no limit of CPU time
         self._cpu_end_ms = math.inf  # by the clock of the step's thread
         self._thread = 0
@@ -72,9 +77,10 @@ class Job:
         late: Callable[[], Exception] = TimeoutError,
         of_cpu: bool = False,
     ) -> Result:
-        """Run a call in this thread. Raises the reason of `cancel`, or after `time_ms` the error that `late` makes.
+        """Run a call in this thread as a step of the job, and return its result.
 
-        of_cpu: only CPU time counts.
+        Raises the reason that was given to `cancel`, or after `time_ms` the error that `late` returns. With `of_cpu`,
+        only CPU time counts towards `time_ms`.
         """
         self._end_ms, self._late = _now_ms() + time_ms, late
         self._cpu_ms_max = time_ms if of_cpu else None
@@ -88,22 +94,22 @@ class Job:
             self.brake_with(self._brake)
             return call()
         except Exception:
-            self.check()  # native code that was braked does not know why
+            self.check()  # Native code that the brake has stopped does not know why, so raise the real reason.
             raise
         finally:
             _current.reset(token)
 
     def brake_with(self, brake: Brake | None) -> None:
-        """Tell a function the milliseconds that are left, now and whenever that changes."""
+        """Set the job's brake, which is told the remaining milliseconds now and whenever the limit changes."""
         self._brake = brake
         if brake is not None and self._cpu_ms_max is None:
             brake(self._end_ms - _now_ms())
         elif brake is not None:
             brake(self._cpu_left_ms(), True)
-        self.check()  # behind the brake: a cancellation may have come between
+        self.check()  # A cancellation may have come just before the brake was set.
 
     def cancel(self, reason: Exception) -> None:
-        """Let the step under way and all later ones raise the reason. From any thread."""
+        """Make the running step and all later ones raise `reason`. Any thread may call this."""
         self._reason = reason
         if (brake := self._brake) is not None:
             brake(0)
@@ -115,7 +121,7 @@ class Job:
         return future.result()
 
     def check(self) -> None:
-        """Raise when the job is cancelled or its step is late."""
+        """Raise if the job has been cancelled, or its step has exceeded the time limit."""
         if self._reason is not None:
             raise self._reason
         if _now_ms() < self._end_ms:
@@ -127,7 +133,10 @@ class Job:
             self._end_ms = _now_ms() + left_ms
 
     def _cpu_left_ms(self) -> float:
-        """Return what is left of a limit of CPU time, and 0 under another limit. Helpers know only what was charged."""
+        """Return how much of the step's CPU time is left, or 0 if its limit is on wall-clock time.
+
+        A thread other than the step's own cannot read that thread's CPU clock, and counts only the charged time.
+        """
         if self._cpu_ms_max is None:
             return 0.0
         if threading.get_ident() != self._thread:
@@ -154,7 +163,7 @@ def charge(cpu_ms: float) -> None:
 
 
 def checked(items: Iterable[Result]) -> Iterator[Result]:
-    """The items, with a `check` now and then."""
+    """Yield the items, and call `check` after every ITEMS_UNCHECKED of them."""
     for count, item in enumerate(items, 1):
         if count % ITEMS_UNCHECKED == 0:
             check()

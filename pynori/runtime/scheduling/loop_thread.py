@@ -1,4 +1,7 @@
-"""An event loop in a thread of its own, for parts of the server inside a program that blocks or has another loop."""
+"""Runs an event loop in a thread of its own.
+
+This lets asynchronous code of Pynori run inside a program that is synchronous, or that has an event loop of its own.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ class OnLoop(Protocol):
 
 
 class LoopThread:
-    """Runs until `close`."""
+    """Starts a thread that runs `loop` until `close` is called."""
 
     def __init__(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
@@ -30,7 +33,10 @@ class LoopThread:
         self._thread = threads.start(name, loop.run_forever)
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Wait for a coroutine, from another thread. Ctrl-C ends the wait, and the coroutine goes on."""
+        """Run a coroutine on the loop, and block for its result. Ctrl-C ends the wait, but not the coroutine.
+
+        It must be called from a thread other than the loop's.
+        """
         return asyncio.run_coroutine_threadsafe(work, self.loop).result()
 
     def is_current(self) -> bool:

@@ -1,8 +1,11 @@
-"""Memory that many requests share: one budget for large bodies on their way in, one for large documents going out.
+"""Limits the memory that requests hold together. One budget is for large request bodies, and one for large responses.
 
-A claim counts the bytes that a request holds, not those that it announces, so a slow client takes no more than it has
-sent. One database gets half of a budget. Requests that each hold a part of what they need would wait for each other
-for ever. So one claim at a time has the overdraft: it does not count, and grows up to its request's own limit.
+Each request has a *claim* on a budget. It counts the bytes that the request holds, not those that it announces, so a
+slow client takes no more than it has sent. The *owner* of a claim is its database, and one owner may use half of a
+budget.
+
+Requests that each hold a part of what they need could fill the budget and wait for each other forever. So one claim at
+a time has the *overdraft*: it is not counted, and may grow up to the size limit of its request.
 
 Invariant: while a claim waits, another one has the overdraft. Everything here belongs to the event loop.
 """
@@ -18,7 +21,7 @@ from pynori.limits import BUDGET_FREE_SIZE_BYTES, BUDGET_WAIT_MS_MAX, MIB
 
 
 class Budget:
-    """what: that which it holds, for errors."""
+    """A number of bytes that claims share. `what` names the things that they hold, for error messages."""
 
     def __init__(self, size_bytes: int, what: str, wait_ms: int = BUDGET_WAIT_MS_MAX) -> None:
         self.size_bytes = size_bytes
@@ -28,17 +31,18 @@ class Budget:
         self.waiting: dict[Claim, Callable[[], None]] = {}  # with the call that wakes each; the oldest first
         self._what = what
         self._held = Counter[str]()  # by owner
-        self._shared_bytes = 0  # what an owner holds beyond its half takes nothing from the others
+        self._shared_bytes = 0  # the sum of `_held`, in which each owner counts for at most half of the budget
 
     def fits(self, owner: str, more_bytes: int) -> bool:
         """Whether so many more bytes stay within the budget, and within the owner's half."""
         return more_bytes <= min(self.size_bytes - self._shared_bytes, self.size_bytes // 2 - self._held[owner])
 
     def can_wait(self, owner: str, more_bytes: int) -> bool:
-        """The same for twice as much: requests that wait hold what they have received."""
+        """Return whether a request may wait with this many bytes in memory. The limits are twice those of `fits`."""
         return more_bytes <= min(2 * self.size_bytes - self.held_bytes, self.size_bytes - self._held[owner])
 
     def count(self, owner: str, more_bytes: int) -> None:
+        """Add bytes to those that an owner holds. A negative number releases them."""
         before, half = self._held[owner], self.size_bytes // 2
         self.held_bytes += more_bytes
         self._shared_bytes += min(before + more_bytes, half) - min(before, half)
@@ -47,7 +51,7 @@ class Budget:
             del self._held[owner]
 
     def pass_on(self) -> None:
-        """Give what has become free to those that wait, first to the owner that holds least."""
+        """Grant the waiting claims that can now be granted, beginning with the owner that holds the least."""
         for claim in sorted(self.waiting, key=lambda each: self._held[each.owner]):
             if claim.grant():
                 asyncio.get_running_loop().call_soon(self.waiting.pop(claim))
@@ -61,7 +65,7 @@ class Budget:
 
 
 class Claim:
-    """The part of a budget that one request holds. Whoever makes it calls `release`."""
+    """The part of a budget that one request holds. The code that creates it must call `release`."""
 
     __slots__ = ("_counted_bytes", "_wanted_bytes", "budget", "owner")
 
@@ -76,14 +80,14 @@ class Claim:
         return self in self.budget.waiting
 
     def fits(self, size_bytes: int) -> bool:
-        """Whether it can have this size without the overdraft."""
+        """Return whether the claim can have this size without the overdraft. Small sizes always fit."""
         return size_bytes <= BUDGET_FREE_SIZE_BYTES or self.budget.fits(self.owner, size_bytes - self._counted_bytes)
 
     def ask(self, size_bytes: int, wake: Callable[[], None], is_held: bool = True) -> bool:
-        """Change its size. False: the request has to wait until `wake` is called.
+        """Change the size of the claim. Return False if the request has to wait until `wake` is called.
 
-        is_held: the bytes are in memory already, and count during the wait. Raises Overloaded when those that wait
-        hold a second budget.
+        `is_held` means that the bytes are in memory already, so they count during the wait. Raises Overloaded if the
+        budget is so far exceeded that the request may not even wait (see `Budget.can_wait`).
         """
         budget = self.budget
         held_bytes, overdraft = budget.held_bytes, budget.overdraft
@@ -101,7 +105,7 @@ class Claim:
         return False
 
     async def hold(self, size_bytes: int, is_held: bool = True) -> None:
-        """As `ask`, and waits. Raises: Overloaded."""
+        """Change the size as `ask` does, and wait until it is granted. A timeout raises Overloaded too."""
         granted = asyncio.Event()
         if not self.ask(size_bytes, granted.set, is_held):
             try:
@@ -111,11 +115,11 @@ class Claim:
                 raise self.budget.refusal(has_waited=True) from None
 
     def release(self) -> None:
-        """Hold nothing, and wait for nothing."""
+        """Give back all bytes of the claim, and stop waiting."""
         self.ask(0, lambda: None)
 
     def grant(self) -> bool:
-        """Take the size that was asked for, from the budget or as the overdraft; False: neither can be had."""
+        """Take the requested size from the budget or as the overdraft. Return False if neither is possible."""
         budget = self.budget
         if self.fits(self._wanted_bytes):
             self._count(self._wanted_bytes)

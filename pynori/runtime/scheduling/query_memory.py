@@ -1,7 +1,8 @@
 """Counts the memory that the queries of one database hold, and refuses what goes beyond its limit.
 
-Each query has an account. The lock of the database's memory guards all of them, so that two queries cannot both take
-the last bytes. It is reentrant, because a loan ends in a finalizer.
+Each query has an `Account`. Bytes count there until the query ends, or, through a `Loan`, until that object is freed.
+One lock guards all accounts of a database, so that two queries cannot both take the last bytes. It is reentrant,
+because a loan ends in a finalizer, which may run while the thread holds the lock.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from pynori.limits import MIB
 
 
 class QueryMemory:
-    """Of one database."""
+    """The limit and the open accounts of one database."""
 
     def __init__(self) -> None:
         self.size_bytes_max = 0  # 0: no limit, and nothing is counted
@@ -27,12 +28,12 @@ class QueryMemory:
             return sum(each.held_bytes for each in self.accounts.copy())
 
     def open(self) -> Account | None:
-        """The account of a query that begins, which has to close it; None without a limit."""
+        """Return an account for a new query, which must close it. Return None if the database has no limit."""
         return Account(self) if self.size_bytes_max else None
 
 
 class Account:
-    """Of one query. The limit is that of its beginning."""
+    """The memory that one query holds. It keeps the limit that was in force when the query began."""
 
     __slots__ = ("_memory", "held_bytes", "lent_bytes", "size_bytes_max")
 
@@ -45,7 +46,10 @@ class Account:
             memory.accounts.add(self)
 
     def hold(self, size_bytes: int) -> None:
-        """Count bytes until the query ends. Raises: LimitExceeded; Overloaded when the query would fit by itself."""
+        """Count bytes until the query ends.
+
+        Raises LimitExceeded if this query alone exceeds the limit, and Overloaded if it would fit without the others.
+        """
         with self._memory.lock:
             if self._memory.held_bytes + size_bytes <= self.size_bytes_max:
                 self.held_bytes += size_bytes

@@ -1,11 +1,14 @@
-"""Decides where a query runs: on the event loop if it is short, else in one of its database's threads, with a turn.
+"""Decides where a query runs: on the event loop if it is short, and otherwise in one of its database's threads.
 
-The event loop runs a query text whose last runs were short on average. One very slow run sends the text back to the
-threads until its mean is short again. A run that is only a little late does not, since the machine may have been busy.
-A text includes the id of its database.
+`Pace` keeps a running mean of the duration of each query *text*, which includes the id of its database. The event loop
+runs a text whose last runs were short on average. One very slow run sends the text back to the threads until its mean
+is short again. A run that is only a little slow does not, since the machine may have been busy.
 
-In a thread, CPU time counts, because waiting for the GIL would keep a text there for as long as it is in demand. A text
-that has proved slow on the loop may wait for the disk or a process, so for a while its whole duration counts.
+For a run in a thread, only CPU time counts. Otherwise waiting for the GIL would keep a text in the threads for as long
+as it is in demand. But a text that has proved slow on the loop may be waiting for the disk or a process. It is
+therefore *doubted*: for a number of runs, its whole duration counts in a thread too.
+
+`QueryShares` limits how many threads the queries of one database use.
 """
 
 from __future__ import annotations
@@ -31,7 +34,10 @@ from pynori.runtime.threadsafe.locking import OwningThread
 
 
 class QueryShares:
-    """Belongs to the event loop. turns: of one database at the same time; None: half of the processors."""
+    """Limits the query threads of each database. It belongs to the event loop.
+
+    `turns` is the number of turns (see `turns.py`) that one database may have at once, by default half the processors.
+    """
 
     def __init__(self, turns: int | None = None) -> None:
         self.turns = Turns(turns)
@@ -40,7 +46,7 @@ class QueryShares:
         self._threads: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     async def take(self, owner: str) -> Callable[[], None]:
-        """Wait for a thread of a database; returns what gives it back."""
+        """Wait until a database may use another thread, and has a turn. Return a function that releases both."""
         threads = self._threads.setdefault(owner, asyncio.Semaphore(self.size))
         await threads.acquire()
         try:
@@ -57,22 +63,22 @@ class QueryShares:
 
 
 class Pace:
-    """How long the answers to each text took. Belongs to the event loop."""
+    """Tracks how long the recent runs of each query text took. It belongs to the event loop."""
 
     __slots__ = ("_doubts", "_means_ms", "_owner", "_runs")
 
     def __init__(self) -> None:
         self._owner = OwningThread("the durations of queries")
-        self._means_ms: OrderedDict[str, float] = OrderedDict()  # those asked last at the end
-        self._runs: dict[str, int] = {}  # answers so far, up to QUERY_SHORT_RUNS
-        self._doubts: dict[str, int] = {}  # answers whose CPU time does not count yet
+        self._means_ms: OrderedDict[str, float] = OrderedDict()  # the most recently run text is last
+        self._runs: dict[str, int] = {}  # the number of runs so far, up to QUERY_SHORT_RUNS
+        self._doubts: dict[str, int] = {}  # for how many more runs the whole duration counts
 
     def is_short(self, text: str) -> bool:
-        """Whether the event loop answers this text."""
+        """Return whether a query text should run on the event loop."""
         return self._runs.get(text, 0) >= QUERY_SHORT_RUNS and self._means_ms[text] <= QUERY_SHORT_MS
 
     def note(self, text: str, milliseconds: float, cpu_ms: float | None = None) -> None:
-        """Remember how long an answer took. cpu_ms: of one that a thread has made from the start."""
+        """Record the duration of a run. `cpu_ms` is given only if it ran in a thread from the start."""
         self._owner.check()
         if len(text) > QUERY_SHORT_TEXT_SIZE_MAX:
             return

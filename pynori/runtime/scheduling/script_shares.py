@@ -1,7 +1,7 @@
-"""Decides whose scripts get a child process next, so that one owner's slow scripts keep no other waiting.
+"""Decides whose scripts get a child process next, so that one owner's slow scripts keep no other owner waiting.
 
-An owner has a few turns at a time. Half of all turns are kept for owners that have none. Within these rules, the thread
-that has waited longest goes first.
+A thread needs a *turn* to use a script process. Each owner may have a few turns at a time, and half of all turns are
+reserved for owners that have none. Within these rules, the thread that has waited longest goes first.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from pynori.limits import SCRIPT_POLL_MS, SCRIPT_PROCESSES_MAX
 
 
 class Shares:
-    """count_max: turns of one owner. check: raises when the calling thread has to stop waiting."""
+    """Hands out turns, at most `count_max` to one owner. `check` raises when the calling thread must stop waiting."""
 
     def __init__(self, count_max: int, check: Callable[[], None]) -> None:
         self._count_max = count_max

@@ -1,4 +1,7 @@
-"""Background tasks that nobody awaits. Their owner ends them together, and a failed one writes a log line."""
+"""Keeps track of background tasks that nobody awaits, so that their owner can end them together.
+
+The exception of a task that fails is logged.
+"""
 
 from __future__ import annotations
 

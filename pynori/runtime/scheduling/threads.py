@@ -1,7 +1,7 @@
-"""Threads, and a pool of them, for a library inside another program: they never keep it from ending.
+"""Threads and a thread pool that suit a library inside another program. `start` creates daemon threads.
 
-The standard pool refuses calls once the main thread has ended, while other threads and `atexit` functions still run,
-and it hangs in the child of a fork.
+The standard pool refuses calls once the main thread has ended, although other threads and `atexit` functions still run,
+and it hangs in the child of a fork. `Pool` works in both situations.
 """
 
 from __future__ import annotations
@@ -18,14 +18,18 @@ from pynori import limits
 
 
 def start(name: str, call: Callable[..., object], *arguments: Any) -> threading.Thread:
-    """Raises: RuntimeError, when the process gets no further thread."""
+    """Start a daemon thread that runs `call`. Raises RuntimeError if the process cannot create another thread."""
     thread = threading.Thread(target=call, args=arguments, name=f"pynori-{name}", daemon=True)
     thread.start()
     return thread
 
 
 def run_aside(call: Callable[..., object], *arguments: Any) -> None:
-    """Run the call of a finalizer. The garbage collector may have interrupted a thread for which the call waits."""
+    """Run a finalizer's call in a new thread, and wait for it for at most FINALIZER_WAIT_MS.
+
+    The garbage collector may have interrupted the very thread for which the call waits, so a direct call could
+    deadlock.
+    """
     try:
         thread = start("finalizer", call, *arguments)
     except RuntimeError:
@@ -39,7 +43,7 @@ def sleep(ms: float) -> None:
 
 
 def stand_back(nice: int) -> None:
-    """Lower the priority of the calling thread for good, and so of those that it starts, where the platform can."""
+    """Permanently lower the priority of the calling thread, and of those that it starts, if the platform allows it."""
     with contextlib.suppress(AttributeError, OSError):
         serving = os.getpriority(os.PRIO_PROCESS, os.getpid())
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), serving + nice)
@@ -50,7 +54,7 @@ P = ParamSpec("P")
 
 
 class Pool(ThreadPoolExecutor):
-    """A call that the standard pool would refuse gets a thread of its own, or else runs at once."""
+    """A pool that never refuses a call. If it must, it starts a separate thread, or runs the call in the caller's."""
 
     def __init__(self, threads_max: int, name: str) -> None:
         super().__init__(threads_max, name)
@@ -58,7 +62,8 @@ class Pool(ThreadPoolExecutor):
 
     def submit(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
         future: Future[T] = Future()
-        # A pool that gets no thread raises, and has queued the call all the same: who comes first takes it.
+        # A pool that cannot start a thread raises, but has queued the call all the same. `run_once` keeps the call from
+        # running twice.
         run = partial(run_once, future, [partial(call, *arguments, **keywords)])
         if os.getpid() == self._process_id:
             with contextlib.suppress(RuntimeError):
@@ -72,7 +77,7 @@ class Pool(ThreadPoolExecutor):
 
 
 def run_once(future: Future[T], calls: list[Callable[[], T]]) -> None:
-    """Take the call out of the list, if nobody has yet, and give its outcome to the future."""
+    """Run the single call in `calls` and set the future's outcome, unless another thread has already taken the call."""
     try:
         call = calls.pop()
     except IndexError:

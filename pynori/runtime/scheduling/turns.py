@@ -1,9 +1,11 @@
-"""Keeps processors free for the neighbours of a busy database.
+"""Keeps processors free for the other databases of a node while one database is busy.
 
 A thread that wakes while all processors are busy waits for the kernel's next tick, several times in one request. So
-while other databases are in use too, the long queries and large writes of a database take turns on half of the
-processors. A turn ends after QUERY_TURN_MS at the latest: then long work goes on beside the next one. A database of
-high priority takes no turns, and one of low priority has one at a time.
+while the node is *shared*, which means that several databases were used recently, a long query or a large write needs a
+*turn*. A database has as many turns as half of the processors.
+
+A turn ends after QUERY_TURN_MS at the latest. Work that takes longer then continues, next to the work that gets the
+turn. A database of high priority needs no turns, and one of low priority has one at a time.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from pynori.runtime.system.resources import processors
 
 
 class Turns:
-    """Belongs to the event loop. count: of one database at the same time; None: half of the processors."""
+    """Hands out turns, `count` to each database, by default half the processors. It belongs to the event loop."""
 
     def __init__(self, count: int | None = None) -> None:
         self.on_shared: Callable[[int], None] = lambda time_ms: None  # hears for how long the node counts as shared
@@ -34,7 +36,7 @@ class Turns:
         return asyncio.get_running_loop().time() < self._shared_until_s
 
     def note(self, owner: str) -> None:
-        """A database is in use."""
+        """Record that a database is in use. If the last one was another, the node counts as shared for a while."""
         if owner != self._last_owner:
             if self._last_owner is not None:
                 self._shared_until_s = asyncio.get_running_loop().time() + QUERY_NEIGHBOUR_MS / 1_000
@@ -42,7 +44,7 @@ class Turns:
             self._last_owner = owner
 
     async def take(self, owner: str) -> Callable[[], None]:
-        """Wait for a turn of a database; returns what ends it."""
+        """Wait for a turn of a database, and return the function that ends it."""
         self.note(owner)
         if not self.is_shared or (priority := background_of(owner).priority) == HIGH:
             return lambda: None
@@ -62,7 +64,7 @@ class Turns:
 
     @asynccontextmanager
     async def turn(self, owner: str) -> AsyncIterator[None]:
-        """The same for a block."""
+        """Hold a turn of a database for the duration of an `async with` block."""
         end = await self.take(owner)
         try:
             yield

@@ -1,4 +1,7 @@
-"""The buckets that the ids of a sharded database are spread over, for both the cluster's state and replication."""
+"""Sets of buckets, in the form that both the cluster's state and replication use.
+
+Each document id of a sharded database hashes to one of BUCKET_COUNT *buckets*, and each shard owns ranges of them.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +16,6 @@ Buckets = tuple[tuple[int, int], ...]  # ascending ranges that do not touch, eac
 
 @lru_cache(_BITMAPS_CACHED)
 def bitmap(buckets: Buckets) -> bytes:
-    """Return a set of buckets as the engine takes it."""
+    """Return a set of buckets as the engine takes it: one bit for each bucket, in little-endian order."""
     bits = sum((1 << end) - (1 << start) for start, end in buckets)
     return bits.to_bytes(BUCKET_COUNT // 8, "little")

@@ -1,4 +1,4 @@
-"""The CPU time of a child process, and whether it waits for more."""
+"""Measures the CPU time of a child process, for timeouts that do not expire just because the machine is overloaded."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ SAMPLE_MS = 100
 
 
 def output_within(process: subprocess.Popen[bytes], time_ms: float) -> bytes | None:
-    """Return the output of a child once it has ended, or None when it has computed and slept for so long."""
+    """Wait for a child to end and return its output, or return None once it has used up `time_ms`.
+
+    Its CPU time and the time in which it sleeps count. The time in which it waits for a processor does not.
+    """
     slept_ms = used_ms = 0.0
     while slept_ms + used_ms < time_ms:
         try:

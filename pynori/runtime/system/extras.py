@@ -1,4 +1,4 @@
-"""Libraries that only an extra of the package installs, and the message for whoever lacks one."""
+"""Checks that the libraries of an optional extra, such as `pynori[security]`, are installed."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ EXTRAS |= {"tables": ("pyarrow",), "rabbitmq": ("pika",), "kafka": ("confluent_k
 
 
 def require_extra(extra: str, purpose: str) -> None:
-    """Call this before a library of an extra is imported. `purpose` begins the message: "Encryption".
+    """Raise BadRequest, with the command that installs an extra, if one of its libraries is missing.
 
-    Raises: BadRequest, with the command that installs the extra.
+    Call this before importing such a library. `purpose`, such as "Encryption", begins the message.
     """
     for module in EXTRAS[extra]:
         if find_spec(module) is None:

@@ -9,7 +9,7 @@ from typing import Any
 
 
 def loaded(module: str, name: str) -> Any:
-    """Return an attribute of a module that the program uses, without importing it; None unless it is defined by now."""
+    """Return an attribute of a module without importing it, or None if it is not imported or not yet defined."""
     return getattr(sys.modules.get(module), name, None)
 
 
@@ -30,7 +30,11 @@ def abandon_foreign_imports() -> None:
 
 
 def _forget(module: str) -> None:
-    """Its finished submodules go too, or a new package would lack their names. Compiled ones cannot be run again."""
+    """Remove a module from `sys.modules`, so that it can be imported again.
+
+    Its Python submodules are removed too, or the new package would lack them as attributes. Compiled submodules stay,
+    because they cannot be initialized twice.
+    """
     del sys.modules[module]
     for name, submodule in list(sys.modules.items()):
         if name.startswith(f"{module}.") and str(getattr(submodule, "__file__", "")).endswith(".py"):

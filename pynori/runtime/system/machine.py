@@ -28,9 +28,11 @@ class _Timex(ctypes.Structure):
 
 
 def measure_disk(folder: Path, seconds: float) -> tuple[float, list[float]]:
-    """Bytes per second of a long write, and the milliseconds of each small write with its sync. Raises: OSError.
+    """Return the bytes per second of one long write, and the milliseconds of each of many small, synced writes.
 
-    Like a journal, the small writes go into blocks that the file already has.
+    The small writes go on for `seconds`. As in a journal, they go into blocks that the file already has.
+
+    Raises: OSError.
     """
     block = os.urandom(limits.MIB)
     with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
@@ -63,7 +65,7 @@ def file_system(folder: Path, mounts: Path = Path("/proc/self/mounts")) -> tuple
 
 
 def address_space_max() -> int | None:
-    """In bytes; None: there is no limit."""
+    """Return the limit of the process's address space in bytes, or None if there is none."""
     size_bytes = resource.getrlimit(resource.RLIMIT_AS)[0]
     return None if size_bytes == resource.RLIM_INFINITY else size_bytes
 

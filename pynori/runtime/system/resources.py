@@ -15,7 +15,10 @@ DESCRIPTORS = Path("/proc/self/fd")
 
 
 def memory_bytes_max(root: Path = Path("/")) -> int:
-    """The memory of the machine, or the lowest limit of this process's control groups. root: of /proc and /sys."""
+    """Return the memory of the machine, or the lowest limit of this process's control groups if that is less.
+
+    `root` is the folder that contains `proc` and `sys`.
+    """
     found = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
     for group in _groups(root, "memory"):
         texts = (_text(group / name).strip() for name in ("memory.max", "memory.high", "memory.limit_in_bytes"))
@@ -24,7 +27,7 @@ def memory_bytes_max(root: Path = Path("/")) -> int:
 
 
 def machine_memory(root: Path = Path("/")) -> tuple[int, int] | None:
-    """The bytes that the machine can give without swapping, and all that it has; None when it does not tell."""
+    """Return the machine's available and total memory in bytes, or None if the system does not report them."""
     sizes = {line.partition(":")[0]: line.split()[1:2] for line in _text(root / "proc/meminfo").splitlines()}
     found = [int(size) * 1_024 for name in ("MemAvailable", "MemTotal") for size in sizes.get(name, ())]
     return (found[0], found[1]) if len(found) == 2 else None
@@ -44,7 +47,7 @@ def processors(root: Path = Path("/")) -> int:
 
 
 def _groups(root: Path, controller: str) -> Iterator[Path]:
-    """The folders of the process's control group and of all above it: a container may see its own as the topmost."""
+    """Yield the folders of the process's control group and its ancestors. A container may see its own as the top."""
     for line in _text(root / "proc/self/cgroup").splitlines():
         _, controllers, path = line.split(":", 2)
         if not controllers or controller in controllers.split(","):
@@ -53,7 +56,7 @@ def _groups(root: Path, controller: str) -> Iterator[Path]:
 
 
 def private_bytes(process: int | str = "self") -> int:
-    """Resident memory that no file backs, so that the system cannot take it back; 0 when it does not tell."""
+    """Return a process's resident memory that no file backs, and that cannot be reclaimed, or 0 if it is unknown."""
     pages = _text(Path(f"/proc/{process}/statm")).split()
     return (int(pages[1]) - int(pages[2])) * os.sysconf("SC_PAGE_SIZE") if pages else 0
 
@@ -71,7 +74,7 @@ def open_files_max() -> int:
 
 
 def open_files() -> int:
-    """How many it has open; 0 when the system does not tell."""
+    """Return how many files and sockets the process has open, or 0 if the system does not report it."""
     try:
         return DESCRIPTORS.stat().st_size or sum(1 for _ in os.scandir(DESCRIPTORS))  # the size, since Linux 6.2
     except OSError as error:

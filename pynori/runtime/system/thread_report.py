@@ -1,6 +1,6 @@
-"""The threads of a process as the kernel sees them, with the Python stacks of this process's own.
+"""Reports the threads of a process for diagnostics: their state as the kernel sees it, and their Python stacks.
 
-Stacks name files, lines and functions, and never a value.
+The stacks name files, lines and functions, but never contain values.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _STATES = {"R": "running", "S": "sleeping", "D": "waiting for the disk", "T": "s
 
 
 def threads_of(process_id: int) -> list[dict[str, Any]]:
-    """Those with the most CPU time first; none if the process is gone."""
+    """Describe the threads of a process, those with the most CPU time first. The list is empty if it has ended."""
     found = []
     for folder in Path(f"/proc/{process_id}/task").glob("*"):
         with contextlib.suppress(OSError, ValueError, IndexError):  # it has ended meanwhile
@@ -38,7 +38,10 @@ def threads_of(process_id: int) -> list[dict[str, Any]]:
 
 
 def own_threads() -> list[dict[str, Any]]:
-    """As `threads_of`, with the innermost call last in each stack. Threads of the engine run no Python."""
+    """Describe this process's threads as `threads_of` does, and add their Python stacks, innermost call last.
+
+    The engine's threads run no Python, so their stacks are empty.
+    """
     frames, named = sys._current_frames(), {each.native_id: each for each in threading.enumerate()}
     found = threads_of(os.getpid())
     for each in found:
@@ -49,7 +52,7 @@ def own_threads() -> list[dict[str, Any]]:
 
 
 def _waits_in(folder: Path) -> str | None:
-    """The function of the kernel, if it tells."""
+    """Return the kernel function in which a thread waits, or None if the kernel does not report one."""
     with contextlib.suppress(OSError):
         return (folder / "wchan").read_text().removeprefix("0") or None
     return None
@@ -65,7 +68,10 @@ def offer_stacks() -> None:
 
 
 def stacks_of(process_id: int) -> bytes:
-    """Those of another process that has called `offer_stacks`; else nothing, and it gets no signal."""
+    """Return the Python stacks of another process, by sending it SIGUSR2 and reading the file that it writes.
+
+    If the process has not called `offer_stacks`, it gets no signal, and the result is empty.
+    """
     if (path := descriptor_of(process_id, f"/memfd:{_STACKS} (deleted)")) is None:
         return b""
     found = b""
@@ -82,7 +88,7 @@ def stacks_of(process_id: int) -> bytes:
 
 
 def descriptor_of(process_id: int, target: str) -> Path | None:
-    """The path by which a file that a process has open can be opened again."""
+    """Return the path in /proc through which a process's open file `target` can be opened, or None."""
     with contextlib.suppress(OSError):
         for each in Path(f"/proc/{process_id}/fd").iterdir():
             with contextlib.suppress(OSError):  # it was closed meanwhile

@@ -10,7 +10,7 @@ Resource = TypeVar("Resource")
 
 
 class IdlePool(Locked, Generic[Resource]):
-    """The child of a fork starts with an empty pool, because the resources still belong to its parent."""
+    """A stack of idle resources. The child of a fork starts with an empty one, since they belong to its parent."""
 
     def __init__(self) -> None:
         super().__init__()

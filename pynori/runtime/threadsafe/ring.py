@@ -1,4 +1,7 @@
-"""The last entries of an endless series, for readers that poll. Any thread may add and read."""
+"""A ring buffer of the latest entries of a series, such as log lines, for readers that poll.
+
+Any thread may add and read.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ Entry = TypeVar("Entry")
 
 
 class Ring(Generic[Entry]):
-    """A cursor is the number of entries that had been added when a reader last looked."""
+    """Keeps the last `count_max` entries. A reader's *cursor* is the number that had been added at its last read."""
 
     __slots__ = ("_added", "_entries", "_lock")
 
@@ -26,7 +29,10 @@ class Ring(Generic[Entry]):
             self._added += 1
 
     def page(self, after: int | None) -> dict[str, Any]:
-        """`Entries` since a cursor, the next `Cursor`, and how many were `Missed`. None: all that are kept."""
+        """Return the `Entries` after a cursor, the next `Cursor`, and how many were `Missed` because they were dropped.
+
+        If `after` is None, all entries that are kept are returned.
+        """
         with self._lock:
             kept, added = self._entries.copy(), self._added
         # A cursor beyond the end is one of an earlier process.

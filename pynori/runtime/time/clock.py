@@ -62,11 +62,11 @@ def suspended_ms() -> float:
 
 
 def wire_time(moment: datetime) -> str:
-    """A moment as the protocol writes it: seven fraction digits and Z, `2026-11-20T21:17:16.2673140Z`."""
+    """Format a timestamp as the protocol does, with seven fraction digits: `2026-11-20T21:17:16.2673140Z`."""
     return moment.astimezone(UTC).isoformat(timespec="microseconds")[:26] + "0Z"
 
 
 def wire_ticks(moment: datetime) -> int:
-    """A moment in units of 100 ns since the year 1, as documents keep it."""
+    """Convert a timestamp to units of 100 ns since the year 1, as documents store it."""
     passed = moment - _FIRST_DAY
     return (passed.days * _SECONDS_PER_DAY + passed.seconds) * _TICKS_PER_SECOND + passed.microseconds * 10

@@ -1,10 +1,12 @@
 """Decides whether the time of day can be trusted, for work that deletes data by it. Two things make it suspect.
 
-A jump: the time of day has moved against the monotonic clock. A node's *steady* time ignores a jump, until the new time
-has held for CLOCK_JUMP_DISTRUST_MS or the other nodes confirm it. A jump back deletes nothing, so it casts no doubt.
+The first is a *jump*: the time of day has moved against the monotonic clock. A node's *steady* time is its time of day
+without the jump. It follows only when the new time has held for CLOCK_JUMP_DISTRUST_MS, or the other nodes confirm it.
+A jump backwards cannot cause an early deletion, so it does not make the clock suspect.
 
-Skew: the time of day differs from the steady time of the other nodes. What they have told is carried forward on this
-node's monotonic clock, so a jump here shows at once, and a node that has failed still counts as a witness.
+The second is *skew*: the time of day differs from the steady time of the other nodes. Their last reported times are
+advanced with this node's monotonic clock. So a jump here shows at once, and the clock of a node that has failed can
+still be compared with.
 """
 
 from __future__ import annotations
@@ -100,16 +102,17 @@ class ClockWatch:
         return frozenset(filter(is_outvoted, reported))
 
     def _ahead_ms(self) -> float | None:
-        """How far this clock is ahead of the median of all; None: no other node has told its time.
+        """Return how far this clock is ahead of the median of all nodes, or None if no other has reported its time.
 
-        Of two in the middle the later one counts, so that a single clock that is behind sets no other one back.
+        With an even number of clocks, the later of the middle two counts, so that a single slow clock sets no other
+        back.
         """
         self._look()
         times = sorted((self._latest, *(reading.now_ms for reading in self._others.values() if reading is not None)))
         return self._latest - times[len(times) // 2] if len(times) > 1 else None
 
     def _outvoted_by(self) -> dict[str, float]:
-        """The nodes that differ from this one, each with how far this one is ahead; empty if they are a minority."""
+        """Return how far this clock is ahead of each node that disagrees with it, or nothing unless most others do."""
         ahead = {
             tag: self._latest - reading.steady_ms
             for tag, reading in sorted(self._others.items())

@@ -11,7 +11,10 @@ _FORM = re.compile(r"(-)?(?:(\d{1,8})\.)?(\d{1,2}):(\d{1,2})(?::(\d{1,2})(?:\.(\
 
 
 def timespan_ms(value: Any) -> int:
-    """Milliseconds of a TimeSpan text or a number. Raises InvalidArgument; negative ones count as 0."""
+    """Convert a .NET TimeSpan string or a number of milliseconds to milliseconds. A negative duration becomes 0.
+
+    Raises InvalidArgument for any other value.
+    """
     if isinstance(value, int | float) and not isinstance(value, bool):
         return max(0, int(value))
     match = _FORM.fullmatch(value.strip()) if isinstance(value, str) else None
@@ -25,7 +28,7 @@ def timespan_ms(value: Any) -> int:
 
 
 def timespan_text(milliseconds: int) -> str:
-    """A duration as clients read it."""
+    """Format milliseconds as a .NET TimeSpan string."""
     seconds, rest_ms = divmod(milliseconds, 1_000)
     days, seconds = divmod(seconds, 86_400)
     text = f"{seconds // 3_600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
