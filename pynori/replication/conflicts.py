@@ -1,12 +1,13 @@
-"""The rules of a database that resolve conflicts, as a pure function of the versions in conflict.
+"""The rules by which a database resolves conflicts, as pure functions of the conflicting versions.
 
-Every instance that has the same versions must resolve them alike, whatever the order in which they came. So versions
-are sorted first, and no rule reads a clock. The outcome has the merged vector and the latest time, which the engine
-sets. A version that has changed only extensions counts as the one that wrote its content: the rules read that one's
-change vector and time.
+Every instance that has the same versions must resolve them in the same way, in whatever order they arrived. So versions
+are sorted first, and no rule reads a clock. The engine gives the result the merged change vector and the latest time.
 
-The rules apply in this order: the script of the collection, the authoritative node, the latest version. The engine has
-merged equal versions, and deletions on all sides, before.
+A version that has changed only a document's extensions (attachments, counters or time series) is not an edit. The rules
+therefore read `content_vector` and `content_modified`, which are those of the version that last wrote the content.
+
+The rules are tried in this order: the collection's script, the authoritative node, the latest version. Before that, the
+engine has already merged versions that are equal, and conflicts in which every version is a deletion.
 """
 
 from __future__ import annotations
@@ -65,13 +66,16 @@ class ConflictRules:
 
 
 def ordered(versions: Sequence[V]) -> list[V]:
-    """The versions in an order that is the same on every node: by the node that made each, then by vector."""
+    """Sort versions into an order that is the same on every node: by the node that made each, then by vector."""
     parsed = {version.content_vector: parse_vector(version.content_vector) for version in versions}
     return sorted(versions, key=lambda version: (_maker(version.content_vector, parsed), version.content_vector))
 
 
 def _maker(of: str, parsed: Mapping[str, Sequence[tuple[str, int, bytes]]]) -> str:
-    """The tag of the node that made a version: its entry is greater there than in all other versions."""
+    """Return the tag of the node that made the version with the vector `of`, or "" if that cannot be told.
+
+    That node's entry is higher in this vector than in all the others of `parsed`.
+    """
     highest: dict[tuple[str, bytes], int] = {}
     for vector, entries in parsed.items():
         if vector != of:
@@ -81,7 +85,7 @@ def _maker(of: str, parsed: Mapping[str, Sequence[tuple[str, int, bytes]]]) -> s
 
 
 def script_of(rules: ConflictRules, versions: Sequence[Version]) -> tuple[str, str] | None:
-    """The collection of the versions and its script; None when they have several collections, or there is no script."""
+    """Return the versions' collection and its script, or None if they have several collections or it has no script."""
     collections = {lower(version.collection) for version in versions if version.json is not None}
     if len(collections) != 1:
         return None
@@ -102,7 +106,7 @@ def script_input(version: Version) -> bytes:
 
 
 def winner(rules: ConflictRules, versions: Sequence[V]) -> V | None:
-    """The version that wins by the rules without scripts; None: the conflict stays."""
+    """Return the version that wins by the authoritative node or by being the latest, or None if no rule decides."""
     if rules.authoritative_node:
         parsed = {version.content_vector: parse_vector(version.content_vector) for version in versions}
         for version in versions:

@@ -1,7 +1,8 @@
-"""Brings the contents of attachments to the receiver of a link, ahead of the batch that names them.
+"""Transfers the contents (the bytes) of attachments to the receiver of a link, ahead of the batch that refers to them.
 
-The sender offers hashes, the receiver says which it lacks, and only those travel. Both ends hold the contents
-meanwhile. So an attachment never arrives without its bytes, and bytes that are there are not sent again.
+The sender offers their hashes, the receiver responds with those that it lacks, and only these are sent. Meanwhile both
+ends *hold* the contents, which keeps them from being deleted as unused. So an attachment never arrives without its
+bytes, and bytes that the receiver already has are not sent again.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from pynori.errors import InvalidArgument, OperationFailed
 from pynori.replication import messages
 from pynori.runtime.reporting import log
 
-Ask = Callable[[int, bytes], Awaitable[bytes]]  # sends a message of a kind, and gives the receiver's answer
+Ask = Callable[[int, bytes], Awaitable[bytes]]  # sends a message of a kind, and returns the receiver's response
 
 
 def _encode(contents: Iterable[Content]) -> bytes:
@@ -32,7 +33,10 @@ def _decode(payload: bytes) -> list[Content]:
 
 
 async def send_contents(contents: Contents, names: bytes, ask: Ask) -> None:
-    """Return when the receiver has stored the contents that `Outgoing.contents` names. Raises: PynoriError."""
+    """Send the contents listed in `names` that the receiver lacks, and return once it has stored them.
+
+    `names` is the `Outgoing.contents` of a batch. Raises: PynoriError.
+    """
     named = _decode(names)
     with contents.held(named):
         lost = set(await contents.missing(named))
@@ -51,7 +55,11 @@ async def send_contents(contents: Contents, names: bytes, ask: Ask) -> None:
 
 
 def _report_lost(contents: Contents, content: Content) -> None:
-    """Damage must not stop all replication. But a batch whose content was just dropped has to be read again."""
+    """Handle a content that this instance should send but does not have.
+
+    If no attachment uses it any more, it was just deleted, and OperationFailed is raised so that the batch is read
+    again. Otherwise it was lost to damage, which is only logged, because it must not stop all replication.
+    """
     with closing(contents.database.snapshot()) as snapshot:
         if not noted_count(snapshot, USED, content.digest):
             raise OperationFailed("an attachment was deleted while it was being sent")
@@ -68,7 +76,7 @@ class ContentReceiver:
         self._wanted: deque[Content] = deque()  # the first one is arriving
 
     async def answer(self, kind: int, payload: bytes) -> bytes:
-        """Take an Offer or Bytes; returns the payload of the answer. Raises: PynoriError."""
+        """Handle an Offer or a Bytes message, and return the payload of the response. Raises: PynoriError."""
         if kind == messages.BYTES:
             await self._take(payload)
             return b""
@@ -81,15 +89,16 @@ class ContentReceiver:
         return _encode(self._wanted)
 
     def check_complete(self) -> None:
-        """Raises: InvalidArgument when a batch may not come yet."""
+        """Raise InvalidArgument if a requested content has not fully arrived, so that a batch may not come yet."""
         if self._wanted:
             raise InvalidArgument(f"a batch arrived before the content {self._wanted[0].hash}")
 
     def release(self) -> None:
-        """Let go of the contents: their batch is written, or the link has ended."""
+        """Stop holding the offered contents, because their batch has been written or the link has ended."""
         self._open.close()
 
     async def _take(self, data: bytes) -> None:
+        """Append bytes to the requested contents in order. Verify each when it is complete, and finally store all."""
         uploads, offset = self._uploads, 0
         while offset < len(data):
             if uploads is None or not self._wanted:

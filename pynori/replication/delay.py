@@ -1,7 +1,8 @@
-"""Delayed replication: which items are old enough to be sent.
+"""Decides which items are old enough to be sent on a link with a delay.
 
-An item's age is that of its last change. Imports and wrong clocks can put that in the future, so an item is also old
-enough when the link has known of it for as long as the delay. A clock that jumps forward makes nothing older.
+An item's age is the time since its last change. Imports and wrong clocks can date a change in the future, so an item is
+also old enough once the link has known of it for as long as the delay. If the clock jumps forward, the time before the
+jump is used, so that nothing is sent early. Times are in *ticks* of 100 ns, as documents store them.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ TICKS_PER_MS = 10_000
 
 
 class Delay:
-    """The delay of one link; 0: it has none."""
+    """Tracks the delay of one link. A `delay_ms` of 0 means that it has none."""
 
     def __init__(self, delay_ms: int, clock: Clock) -> None:
         self._delay_ms = delay_ms
@@ -26,7 +27,11 @@ class Delay:
         self._old_etag = 0
 
     def bounds(self) -> tuple[int, int]:
-        """The argument `until` of `Database.outgoing`, as of now."""
+        """Return the argument `until` of `Database.outgoing`, or (0, 0) if there is no delay.
+
+        It has the latest time of change that may be sent, and the etag up to which items may be sent whatever their
+        time.
+        """
         if not self._delay_ms:
             return 0, 0
         if self._known is not None and self._known[0] <= self._clock.monotonic_ms():
@@ -34,7 +39,7 @@ class Delay:
         return max(1, self._now_ticks() - self._delay_ms * TICKS_PER_MS), self._old_etag
 
     def hold(self, ticks: int, last_etag: int) -> None:
-        """Note that the next item is too young. ticks: its time; last_etag: of the database."""
+        """Note that the next item, last changed at `ticks`, is too young to send. `last_etag` is the database's."""
         now_ms = self._clock.monotonic_ms()
         self._known = self._known or (now_ms + self._delay_ms, last_etag)
         age_ms = (self._now_ticks() - ticks) / TICKS_PER_MS

@@ -1,7 +1,7 @@
 """External replication into a sharded database: one link to each shard, which carries only that shard's buckets.
 
-The links are ordinary ones, and reconnect by themselves. While one of them is not connected, the shards may have
-changed, so the target is asked for them again.
+These are ordinary links, and reconnect by themselves. While one of them is not connected, the target may have been
+resharded, so `OutgoingLink` asks it for its shards again, and passes them to `FanOut.follow`.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class FanOut(Generic[Link]):
         return list(self._links.values())
 
     async def follow(self, shards: Sequence[TargetShard]) -> None:
-        """Have one link to each of these shards."""
+        """Open and close links, so that there is exactly one to each of these shards."""
         ended = [self._links.pop(shard) for shard in list(self._links) if shard not in shards]
         await asyncio.shield(asyncio.gather(*map(self._close_link, ended)))
         for shard in shards:

@@ -1,9 +1,12 @@
-"""Finds out afterwards whether an instance that has trusted its files was rolled back, and saves both its histories.
+"""Detects that an instance was rolled back although it trusted its files, and saves the writes of both histories.
 
-After a power cut an instance keeps its id although a receiver is missing, and notes the etag at which it did so. That
-receiver has had no link from it since. So a higher position there belongs to writes that the instance has forgotten,
-and whose etags it has given again: a *fork*. Change vectors take the two histories for one, so each side publishes its
-own as new versions. PROTOCOL.md, "Forks", has the steps.
+After a power cut, an instance keeps its id even if it cannot ask one of its receivers whether its files are current. It
+stores a *trust note* for that receiver, with its etag at that time. The receiver has had no link from it since. So if
+the receiver returns with a higher position, it has writes that the instance has forgotten, and whose etags the instance
+has used again. This is a *fork*.
+
+Change vectors cannot tell the two histories apart, so each side *publishes* its own writes again as new versions, which
+then replicate normally. PROTOCOL.md, "Forks", has the steps.
 """
 
 from __future__ import annotations
@@ -23,13 +26,14 @@ from pynori.replication.lineage import counts_of
 
 
 def trusted_etags(database: Database, ids: Iterable[str], tag: str) -> dict[str, int]:
-    """Return, by id of the instance, the etag at which it trusted its files without the receiver on a node."""
+    """Return the etags of the trust notes for the receiver on the node `tag`, by those of `ids` that have one."""
     positions = {id: database.position(_position_name(id, tag)) for id in ids}
+    # A note stores its etag plus 1, because a position of 0 means that there is no note.
     return {id: position - 1 for id, position in positions.items() if position}
 
 
 async def note_trust(database: Database, tags: Iterable[str]) -> None:
-    """Note that the instance is served as it is without the receivers on these nodes. An earlier note stays."""
+    """Store a trust note for the receiver on each of these nodes, unless it already has one."""
     batch = database.batch()
     for tag in tags:
         if not trusted_etags(database, [database.id], tag):
@@ -39,7 +43,7 @@ async def note_trust(database: Database, tags: Iterable[str]) -> None:
 
 
 async def forget_trust(database: Database, ids: Iterable[str], tag: str) -> None:
-    """Remove the notes of a receiver. Call it before anything is sent there."""
+    """Remove the trust notes for the receiver on the node `tag`. Call this before anything is sent to it."""
     batch = database.batch()
     for id in ids:
         batch.set_position(_position_name(id, tag), 0)
@@ -60,9 +64,9 @@ def forks_of(database: Database, hello: Mapping[str, Any]) -> dict[str, int]:
 
 
 async def publish_again(database: Database, id: str, after: int, up_to: float = math.inf, from_etag: int = 0) -> int:
-    """Make new versions of what was written under an id between two of its etags, and return how many.
+    """Make new versions of the items that the instance `id` wrote after its etag `after`, up to `up_to`.
 
-    from_etag: of this database, up to which no item is among them.
+    Returns their number. The search begins after `from_etag`, which is an etag of this database.
     """
     etag, last_etag, count = from_etag, database.last_etag, 0
     while etag < last_etag:

@@ -1,7 +1,10 @@
-"""A link from another instance to this one: applies each batch as one transaction, in order, and accepts it.
+"""The receiving end of a replication link. It applies each batch as one transaction, in order, and acknowledges it.
 
-An accepted batch is on disk together with its position, so a link that opens again goes on exactly behind it. A batch
-that cannot be applied ends the link with the reason, and no later one is applied.
+The acknowledgement is an Accepted message, and is sent once the batch is on disk together with its *position*, the
+sender's etag up to which nothing more is needed. A link that is opened again therefore continues exactly after it. A
+batch that cannot be applied ends the link with the reason, and no later one is applied.
+
+The channel's callbacks only queue what arrives, and one task (`_run`) works through it. PROTOCOL.md has the messages.
 """
 
 from __future__ import annotations
@@ -40,9 +43,11 @@ class IncomingLink:
         on_end: Callable[[IncomingLink], None],
         own: str,
     ) -> None:
-        """hello: the sender's. on_conflicts gets the ids of documents that a batch has brought into conflict.
+        """Prepare a link for the sender's `hello`, or raise InvalidArgument if that is not acceptable.
 
-        own: the vector of the message Own, see PROTOCOL.md. Raises: InvalidArgument.
+        `on_conflicts` gets the ids of documents that a batch has brought into conflict. `own` is the vector of the
+        message Own, which tells the sender which cluster-wide transactions this instance applies by itself (see
+        PROTOCOL.md).
         """
         source = hello.get("source")
         if not isinstance(source, str) or not source:
@@ -71,7 +76,7 @@ class IncomingLink:
         self._is_lost = False
         self._receiver: Receiver | None = None
         self._contents = ContentReceiver(database.contents)
-        self._asked: tuple[int, bytes] | None = None  # a message about contents, whose answer the sender waits for
+        self._asked: tuple[int, bytes] | None = None  # an Offer or Bytes, to which the sender awaits a response
         self._receipts = b""  # for the next batch
         self.channel = Channel(self._take, self._lost, self._opened)
         self._task: asyncio.Task[None] | None = None
@@ -85,6 +90,7 @@ class IncomingLink:
             await asyncio.wait({self._task})
 
     def _opened(self) -> None:
+        """Tell the sender what this receiver supports and where to continue, and start applying batches."""
         try:
             self.position = start_position(self._database, self.hello)
         except PynoriError as error:  # the database has closed since the channel was agreed on
@@ -100,6 +106,7 @@ class IncomingLink:
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"replication from {self.source_node}")
 
     def _take(self, kind: int, payload: bytes) -> None:
+        """Queue a message of the sender for `_run`. Raise ValueError if it is not expected now."""
         if kind == messages.RECEIPTS and not self._is_external:
             self._receipts = payload
             return
@@ -119,13 +126,19 @@ class IncomingLink:
             self._on_end(self)
 
     def _check_size(self) -> None:
-        """Another database waits at this one's limit. Another instance must not: its deletions would wait too."""
+        """Refuse data from another database if this one has reached its size limit.
+
+        Links within the group, and those that fill a new shard, are exempt. Refusing them would hold up deletions too.
+        """
         if self._is_external and "successor" not in self.hello:
             self._database.admission.check_size()
 
     @asynccontextmanager
     async def _room_for(self, size_bytes: int) -> AsyncIterator[None]:
-        """Wait until so many bytes may be written. Only the copy that fills a shard ever waits. Raises DiskFull."""
+        """Wait until there is disk space for `size_bytes`, and claim it for the block.
+
+        Only a new shard that is being filled ever waits. Raises DiskFull if the link ends during the wait.
+        """
         while (neighbours := self._database.neighbours) is not None:
             async with neighbours.claim_room(size_bytes) as has_room:
                 if has_room:

@@ -14,7 +14,10 @@ from pynori.runtime.net.sockets import ClientTls
 
 
 def inquire(url: str, database: str, route: str, tls: ClientTls | None) -> Any:
-    """GET a route of the database. Blocks. Raises: DatabaseDoesNotExist, Unavailable."""
+    """GET a route of a database at `url`, and return the decoded JSON. Blocks.
+
+    Raises: DatabaseDoesNotExist, or Unavailable for any other failure.
+    """
     try:
         with HttpClient(without_users(url), limits.CHANNEL_OPEN_MS, tls) as client:
             return client.get_json(database_path(database, route))

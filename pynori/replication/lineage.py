@@ -1,8 +1,12 @@
-"""The ids under which an instance has written, and how it gets a new one when its files may be an old copy.
+"""Tracks the ids under which an instance has written, and gives it a new id when its files may be an old copy.
 
-Change vectors count the writes of an instance by its id and its etags. Files that were set back would give etags again
-which others have seen with other content. So they are copied into a database with a new id, in which every item keeps
-its etag and its change vector. PROTOCOL.md, "Old copies", has the whole procedure.
+Change vectors identify a write by the id of its instance and an etag. An instance whose files were rolled back, or *set
+back*, would issue etags again that others have already seen with different content. So its files are copied into a
+database with a new id, in which every item keeps its etag and its change vector. The old id becomes a *former* id.
+
+The instance is then *recovering* until it has been *fed*, which means that the other members have sent it everything
+again. These facts are stored as *positions*, which are named numbers in the database. PROTOCOL.md, "Old copies", has
+the whole procedure.
 """
 
 from __future__ import annotations
@@ -59,7 +63,7 @@ class IdStatus(Enum):
 
 
 class Lineage:
-    """What an open instance knows of its ids, and of what has left it under the present one."""
+    """An open instance's ids, and the positions that it has sent to receivers under the present one."""
 
     def __init__(self, database: Database) -> None:
         self._database = database
@@ -67,11 +71,12 @@ class Lineage:
         self.former: Ids = {id: etag for id, etag in etags.items() if etag and id != database.id}
         self.recovery = Recovery.CATCHING_UP if database.position(_RECOVERING) else Recovery.NOT_NEEDED
         self.id_status = IdStatus.VALID
-        self.published = database.last_etag  # no receiver can have more of this id
-        # Up to here the receivers know this very history. A process that resumes from a snapshot of its memory sends
-        # into dead connections, so what it has merely sent proves nothing.
+        self.published = database.last_etag  # no receiver can have a higher position of the present id
+        # Up to this etag, the receivers are known to have the same history as this instance. Only accepted positions
+        # count: a process that is resumed from a snapshot of its memory sends into dead connections, so having sent
+        # proves nothing.
         self.accepted = database.last_etag
-        self._unconfirmed: set[int] = set()  # the positions above that which were sent
+        self._unconfirmed: set[int] = set()  # the positions above `accepted` that were sent
         self.on_publish: Callable[[int], None] = lambda etag: None
         self._tell_id_tag()
 
@@ -87,10 +92,14 @@ class Lineage:
 
     @property
     def ids(self) -> Ids:
+        """Each former id with the etag at which it was given up, and the present id with the last etag."""
         return {**self.former, self._database.id: self._database.last_etag}
 
     def check(self, start: Accepted, is_sibling: bool) -> None:
-        """Raise SetBack if a receiver's first message shows writes of the present id that this instance lacks."""
+        """Raise SetBack if a receiver's first message shows writes of the present id that this instance lacks.
+
+        `is_sibling` says that the receiver is another instance of the same database.
+        """
         database = self._database
         has_unsent_position = start.position > self.accepted and start.position not in self._unconfirmed
         has_later_etag = counts_of(start.vector).get(database.id, 0) > database.last_etag
@@ -137,7 +146,10 @@ class Lineage:
         self._tell_id_tag()
 
     def _tell_id_tag(self) -> None:
-        """Until it is fed, the instance does not know which numbers it has put before its node's tag in new ids."""
+        """Set the tag with which generated document ids end: the node's tag, or a temporary one during a recovery.
+
+        Until it is fed, the instance does not know which numbers it has already used with its node's tag.
+        """
         database, tag = self._database, self._database.node_tag
         if self.is_recovering:
             tag = tag[0] + "".join(ascii_uppercase[each % 26] for each in database.store.database_id[:3])
@@ -152,12 +164,19 @@ def counts_of(vector: str) -> dict[str, int]:
 
 
 def reached(ids: Ids, etag_of: Callable[[str], int]) -> int:
-    """The etag up to which somebody has an instance's items. etag_of: how far it has come under each id."""
+    """Return the etag up to which another instance has the items of the instance with these ids.
+
+    `etag_of` returns how far the other instance has come under one id.
+    """
     return max((min(etag_of(id), shared) for id, shared in ids.items()), default=0)
 
 
 def start_position(database: Database, hello: Mapping[str, Any]) -> int:
-    """Where the link of a sender goes on: at its position, or at what is left of that of a former id."""
+    """Return the position from which a sender's link continues.
+
+    This is the position that is stored for the sender's id, or for a former id if that is higher. The latter counts
+    only up to the etag at which that id was given up.
+    """
     former = hello.get("former") or {}
     if not isinstance(former, dict) or not all(isinstance(etag, int) and etag >= 0 for etag in former.values()):
         raise InvalidArgument("'former' must be an object of ids and etags")
@@ -165,7 +184,7 @@ def start_position(database: Database, hello: Mapping[str, Any]) -> int:
 
 
 def tell_position(database: Database, hello: Mapping[str, Any]) -> Channel:
-    """The channel for a hello with `asks`: it sends the first message of a link, and ends."""
+    """Return the channel for a hello with `asks`. It only sends the position at which a link would start."""
     start = Accepted(start_position(database, hello), database.change_vector)
 
     def opened() -> None:
@@ -187,9 +206,10 @@ def last_purged(database: Database) -> int:
 
 
 async def fill_from(old: Database, shared: int, check: Callable[[], None], store: DocumentStore) -> None:
-    """Fill a new store with everything that an instance has, which nobody writes to meanwhile.
+    """Copy everything that the instance `old` has into a new store. Nothing may write to `old` meanwhile.
 
-    shared: the etag up to which others may know the old id's items as they are here. check: raises to stop the copy.
+    `shared` is the etag up to which the old id's items are the same here as at other instances. `check` is called
+    between steps, and raises to stop the copy.
     """
     await asyncio.get_running_loop().run_in_executor(None, _fill, old, shared, check, store)
 
@@ -217,6 +237,7 @@ def _fill(old: Database, shared: int, check: Callable[[], None], store: Document
 
 
 def _rows(snapshot: DocumentSnapshot) -> Iterator[bytes]:
+    """Yield all rows of a snapshot in batches. The buffer grows if a single row does not fit."""
     buffer, after = bytearray(limits.REPLICATION_BATCH_SIZE_BYTES_MAX), 0
     while True:
         size_bytes, count, after, _ = backup_rows(snapshot, after, buffer)

@@ -1,16 +1,17 @@
-"""The messages between the two ends of a link, as bytes. PROTOCOL.md says when each is sent.
+"""Encodes and decodes the messages between the two ends of a link. PROTOCOL.md says when each is sent.
 
     Batch (1)    position u64 | flags u8 | vector size u16 | vector | items
     Accepted (2) position u64 | vector size u16 | vector
-    Refused (3)  why, UTF-8
+    Refused (3)  the reason, UTF-8
     Own (4)      vector of counters, ASCII
     Extended (5) nothing, or a byte of bits. 1: the receiver takes Receipts; 2: frames of version 3
-    Offer (6)    for each content: digest, 32 bytes | size u64
+    Offer (6)    for each content of an attachment: digest, 32 bytes | size u64
     Bytes (7)    the next bytes of the wanted contents
-    Wanted (8)   the answer to both: as Offer, those that the receiver lacks; nothing for Bytes
+    Wanted (8)   in response to Offer, the contents that the receiver lacks; in response to Bytes, nothing
     Receipts (20) for each: name, 24 bytes | size u32 | receipt
 
-All integers are little endian. `items` is a frame of the engine, which checks it when the batch is applied.
+All integers are little endian. `items` is a *frame*, the engine's encoding of a list of items, which the engine
+validates when the batch is applied.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class ReplicationBatch:
     position: int  # the sender's etag up to which the receiver needs nothing more
     vector: str  # of the sender's database when the batch ends the stream; else ""
     items: bytes  # b"": only position and vector are new
-    receipts: bytes = b""  # at the receiver: those that came before it
+    receipts: bytes = b""  # at the receiver: the payload of the Receipts message before this batch
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +58,7 @@ def encode_batch(batch: ReplicationBatch) -> bytes:
 
 
 def decode_batch(payload: bytes) -> ReplicationBatch:
-    """Raises: InvalidArgument."""
+    """Decode a Batch message, or raise InvalidArgument if it is malformed."""
     if len(payload) < _BATCH.size:
         raise InvalidArgument(f"the batch ends within its header: it has {len(payload)} bytes")
     position, flags, size = _BATCH.unpack_from(payload)
@@ -75,7 +76,7 @@ def encode_accepted(accepted: Accepted) -> bytes:
 
 
 def decode_accepted(payload: bytes) -> Accepted:
-    """Raises: InvalidArgument."""
+    """Decode an Accepted message, or raise InvalidArgument if it is malformed."""
     if len(payload) < _ACCEPTED.size:
         raise InvalidArgument(f"the acceptance ends within its header: it has {len(payload)} bytes")
     position, size = _ACCEPTED.unpack_from(payload)
@@ -97,7 +98,7 @@ def encode_own(vector: str) -> bytes:
 
 
 def decode_own(payload: bytes) -> str:
-    """Raises: InvalidArgument."""
+    """Return the vector of an Own message, or raise InvalidArgument if it is malformed."""
     vector = _vector(payload)
     try:
         parse_vector(vector)

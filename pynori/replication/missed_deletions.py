@@ -1,7 +1,8 @@
-"""Deletes on this instance what another one has deleted, when the tombstones are gone before they have come here.
+"""Repeats on this instance the deletions of another one, whose tombstones were purged before they arrived here.
 
 That happens to an instance that starts from an old copy of its files, or that joins a group with files that were kept.
-A version was deleted if the other instance is known to have got it, and has neither it nor anything that follows it.
+The two instances compare hashes of their items (`sides.py`). A version that exists only here must have been deleted
+there if the other instance is known to have received it, and has neither it nor a later version.
 """
 
 from __future__ import annotations
@@ -18,12 +19,13 @@ from pynori.replication.rows import Repair, Row, head_of, item_key
 from pynori.replication.sides import LocalSide, Side, Standing, ask_all, differing_rows
 
 _HERE, _THERE = "here", "there"
-_MADE_LATER = Flag.RESOLVED | Flag.CONFLICTED | Flag.FORCED | Flag.FROM_OLD  # than the vector of a revision says
+# A revision with one of these flags was created later than its change vector says.
+_MADE_LATER = Flag.RESOLVED | Flag.CONFLICTED | Flag.FORCED | Flag.FROM_OLD
 
 
 @dataclass(frozen=True, slots=True)
 class _Received:
-    """What the other instance has got, at some time before the comparison."""
+    """What the other instance is known to have received, as of some time before the comparison."""
 
     standing: Standing
     counts: dict[str, int]
@@ -31,6 +33,7 @@ class _Received:
     group: str
 
     def includes(self, head: StreamItem, vector: str) -> bool:
+        """Return whether the other instance has certainly received a row, which is judged by `vector`."""
         is_counted = not (head.kind == "REVISION" and head.item_flags & _MADE_LATER)
         for tag, etag, id in parse_vector(vector):
             if tag == "RAFT" and format_database_id(id) == self.group:
@@ -44,7 +47,11 @@ class _Received:
 async def apply_missed_deletions(
     here: LocalSide, there: Side, standing: Standing, tag: str, ids: Ids, group: str
 ) -> int:
-    """standing, tag: of the other instance, from before this call. ids: of this one. Returns how many rows went."""
+    """Delete the rows here that the other instance has deleted, and return their number.
+
+    `tag` is the other instance's node, and `standing` must have been read from it before this call. `ids` are the ids
+    of this instance, and `group` is the id of the group.
+    """
     counts = counts_of(standing.vector)
     received = _Received(standing, counts, reached(ids, lambda id: counts.get(id, 0)), group)
     sides: dict[str, Side] = {_HERE: here, _THERE: there}
@@ -83,9 +90,14 @@ def _sort_out(
 
 
 def _may_not_be_followed(head: StreamItem) -> bool:
-    """A new document of an id follows all that its instance has counted, which need not include these."""
+    """Return whether the other instance's row with the same id might not be a successor of this one.
+
+    A document that is created again follows everything that its instance's vector counts. That need not include
+    versions in conflict, or those of cluster-wide transactions.
+    """
     return head.kind == "CONFLICT" or (head.kind == "DOCUMENT" and "RAFT:" in head.change_vector)
 
 
 def _is_followed(head: StreamItem, rows: Sequence[Row]) -> bool:
+    """Return whether one of `rows` is the same version as `head`, or a later one."""
     return any(compare_vectors(row.vector, head.change_vector) in ("equal", "newer") for row in rows)

@@ -1,7 +1,15 @@
-"""An outgoing replication link from this database instance to another one. It reconnects whenever it breaks.
+"""The sending end of a replication link, from this database instance to another one. It reconnects whenever it breaks.
 
-The link waits for commits of its database, reads the items that the receiver lacks, and sends them; no write waits for
-it. When the receiver accepts items, their tombstones may go, and saves that wait for replicas may end.
+The link waits for commits of its database, reads the items that the receiver lacks, and sends them. No write waits for
+it. `session.Sender` decides what to do next, and this module does the I/O.
+
+The receiver *accepts* each batch once it is on disk. The link *holds* the database's tombstones after the accepted
+position, so that they are not purged before the receiver has them. Each acceptance may also end saves that wait for
+replicas.
+
+A link leads to another instance of the same database (*internal*), to another database (*external*), or to a
+*successor*, a new shard that is being filled during a resharding. If an external target is sharded, the link opens a
+further link to each shard (`fan_out.py`).
 """
 
 from __future__ import annotations
@@ -59,7 +67,7 @@ class Destination:
     delay_ms: int = 0  # the age at which a change is sent
     successor: str = ""  # the id of a group that replaces this shard, and that the link feeds
     shard_id: str = ""  # the id of the group of a shard in another database, for a link of a `FanOut`
-    buckets: bytes | None = field(default=None, repr=False)  # of either group; it gets no other documents
+    buckets: bytes | None = field(default=None, repr=False)  # the only buckets that such a group is sent
     bytes_per_second: int = 0  # for all links of this instance that have it, while they catch up; 0: no limit
 
     @property
@@ -100,7 +108,7 @@ class OutgoingLink:
         lineage: Lineage | None = None,
         throttle: Throttle | None = None,
     ) -> None:
-        """hello makes the first message to the receiver; on_accepted is called when the receiver has accepted more."""
+        """Start the link. `hello` builds its first message, and `on_accepted` is called after each acceptance."""
         self.destination = destination
         self.accepted = 0  # the receiver's position on disk: it needs no more of the rows up to this etag
         self.complete = 0  # it has each write up to this etag on disk, in that version or a later one
@@ -136,7 +144,7 @@ class OutgoingLink:
         self._task = self._loop.create_task(self._run(), name=f"{self._owner} of {database.name}")
 
     async def close(self) -> None:
-        """End the link. Its claim on tombstones stays until somebody releases it."""
+        """End the link. Its hold on tombstones stays until the caller releases it."""
         self._database.unlisten(self._changed.set)
         self._task.cancel()
         await asyncio.wait({self._task})
@@ -152,7 +160,7 @@ class OutgoingLink:
             self._changed.set()
 
     def hurry(self) -> None:
-        """The receiver is back: end the pause before the next try to reach it."""
+        """Reconnect at once instead of waiting for the backoff, because the receiver is back."""
         self._hurried.set()
 
     @property
@@ -161,7 +169,7 @@ class OutgoingLink:
 
     @property
     def failure(self) -> str:
-        """Why the link is not connected; "": it is, or has not tried yet."""
+        """Why the link is not connected, or "" if it is connected or has not tried yet."""
         return self._pause or self._failure
 
     @property
@@ -173,6 +181,7 @@ class OutgoingLink:
         return self._failing[1] if now - self._failing[0] >= limits.REPLICATION_FAILING_MS / 1_000 else ""
 
     def _note_failure(self) -> None:
+        """Update `_failing` after an attempt. A connection that did not last long enough does not restart its time."""
         now = self._loop.time()
         since = now if self._failing is None or now >= self._settled_at else self._failing[0]
         self._failing, self._settled_at = (since, self._failure) if self._failure else None, NEVER
@@ -184,6 +193,7 @@ class OutgoingLink:
     # ---- the connection
 
     async def _run(self) -> None:
+        """Connect and stream until cancelled, with a growing pause after each failure."""
         backoff = Backoff(limits.REPLICATION_RETRY_MS_MIN, limits.REPLICATION_RETRY_MS_MAX)
         while True:
             if self._pause:
@@ -226,7 +236,9 @@ class OutgoingLink:
         report("replication", f"no link to {self.destination.name}: {error.message}", db=self._database.name)
 
     async def _link(self, url: str) -> None:
-        # An earlier connection whose peer hangs may speak long after it was given up. The next one must not hear it.
+        """Open one connection, check the receiver's position, and stream until the connection fails or is paused."""
+        # Each connection gets its own state, because an abandoned one whose peer hangs may still deliver messages much
+        # later.
         self._connection = connection = _Connection(self._changed)
         hello = {**self._hello(), "knows_own": True, "knows_extensions": True}
         if trusted := self._trusted_etags():
@@ -254,7 +266,10 @@ class OutgoingLink:
             channel.close()
 
     async def _link_to_shards(self, shards: Sequence[TargetShard]) -> None:
-        """Keep a link to each shard of the target and report them as one, until a pause or the end of its sharding."""
+        """Keep a link to each shard of the target, and report their combined state as this link's.
+
+        Returns when the link is paused, or the target is no longer sharded.
+        """
         fan_out = FanOut(self._open_to_shard, self._close_to_shard)
         try:
             while not self._pause:
@@ -277,12 +292,12 @@ class OutgoingLink:
         )
 
     async def _close_to_shard(self, link: OutgoingLink) -> None:
-        """This link goes on keeping the tombstones that some shard lacks."""
+        """Close the link to a shard and release its tombstones. This link still holds those that some shard lacks."""
         await link.close()
         self._database.tombstones.release(link.destination.owner)
 
     def _add_up(self, links: Sequence[OutgoingLink]) -> None:
-        """Take over the state of the links to all shards. The target has what all of them have."""
+        """Combine the state of the links to all shards. The target's position is the lowest of theirs."""
         self.accepted = min(link.accepted for link in links)
         self.complete = min(link.complete for link in links)
         self.sent = min(link.sent for link in links)
@@ -305,16 +320,17 @@ class OutgoingLink:
         return forks.trusted_etags(self._database, self._lineage.ids, self.destination.name)
 
     async def _check_trust(self, start: Accepted, trusted: Mapping[str, int]) -> None:
-        """Settle what was taken on trust while the receiver was missing. Raises: SetBack."""
+        """Raise SetBack if the receiver's position reveals a fork (see `forks.py`), and else drop its trust notes."""
         etag = trusted.get(self._database.id)
         if etag is not None and start.position > etag:
             self._lineage.note_fork(etag)
         await forks.forget_trust(self._database, trusted, self.destination.name)
 
     async def _follow_back(self, start: Accepted) -> None:
-        """If the receiver was rolled back, hold tombstones from its earlier position and reconnect.
+        """If the receiver was rolled back, hold tombstones from its earlier position, and raise to reconnect.
 
-        It needs tombstones again that it had accepted. The next hello tells it which of them are gone.
+        The receiver again needs tombstones that it had already accepted. The next hello tells it which of them are
+        gone.
         """
         if start.position < self.accepted:
             self.accepted = start.position
@@ -324,6 +340,7 @@ class OutgoingLink:
             raise ChannelClosed(f"the receiver has gone back to etag {start.position}")
 
     async def _next_of(self, received: list[Message]) -> Message:
+        """Wait for a message in one of the connection's lists, and remove and return it."""
         while not received:
             self._connection.raise_if_lost()
             self._changed.clear()
@@ -333,6 +350,7 @@ class OutgoingLink:
     # ---- the stream
 
     async def _stream(self, channel: Channel, sender: Sender) -> None:
+        """Process acceptances and take the sender's next step, until the connection is lost or the link is paused."""
         database, connection = self._database, self._connection
         while True:
             self._changed.clear()
@@ -359,6 +377,7 @@ class OutgoingLink:
                 await self._wait(sender.due_at)
 
     async def _read(self, channel: Channel, sender: Sender) -> None:
+        """Read the next items, in a thread if there are many, and send them after the contents of their attachments."""
         database = self._database
         if database.last_etag - sender.position <= limits.REPLICATION_STEP_ITEMS:
             outgoing = self._items(sender, limits.REPLICATION_STEP_ITEMS)
@@ -383,10 +402,12 @@ class OutgoingLink:
             await self._throttle.pay(_size_bytes(outgoing), self.destination.bytes_per_second)
 
     def _told(self, vector: str) -> str:
-        """Return the entries of this database's vector that the receiver may take over.
+        """Return the entries of this database's vector that the receiver may merge into its own.
 
-        A shard has only its own buckets of what another id counts, so a receiver that took that entry would ignore the
-        versions that the other shards have yet to send. A successor gets its vector at the switch.
+        If this database is a shard, an external receiver gets only this instance's own entry. A shard has only its own
+        buckets of the writes that another id counts, so a receiver that took that entry would ignore the versions that
+        the other shards have yet to send. A successor gets no entries here, because it gets its vector when it replaces
+        the shard.
         """
         if self.destination.successor:
             return ""
@@ -416,7 +437,7 @@ class OutgoingLink:
         await self._send_message(channel, messages.BATCH, messages.encode_batch(batch))
 
     async def _ask(self, channel: Channel, kind: int, payload: bytes) -> bytes:
-        """Send a message about contents, and wait for its answer."""
+        """Send a message about the contents of attachments, and wait for the response."""
         await self._send_message(channel, kind, payload)
         return await self._next_of(self._connection.wanted)
 
@@ -430,6 +451,7 @@ class OutgoingLink:
         await channel.drain()
 
     async def _wait(self, due_at: float) -> None:
+        """Wait until the database or the connection changes, or until the loop's time `due_at`."""
         if due_at == NEVER:
             await self._changed.wait()
             return
@@ -498,9 +520,9 @@ class _Connection:
 async def ask_position(
     database: Database, destination: Destination, hello: Mapping[str, Any], tls: ClientTls | None
 ) -> Accepted:
-    """The first message of a link, which is closed again. Raises: PynoriError.
+    """Ask a receiver for its position and vector, over a connection that is closed again. Raises: PynoriError.
 
-    Of a sharded target, it is that of the shard that has come furthest.
+    For a sharded target, the result is that of the shard with the highest position.
     """
     target = await _address(destination, tls)
     if isinstance(target, str):
@@ -545,6 +567,7 @@ async def _connect(
 
 
 async def _address(destination: Destination, tls: ClientTls | None) -> str | list[TargetShard]:
+    """Return the URL to connect to, or the shards of a sharded target. An external target is asked for its topology."""
     if destination.is_within_cluster or destination.shard_id:
         return destination.urls[0]
     return await find_target(destination.urls, destination.database, tls)
@@ -557,12 +580,12 @@ async def find_instance(urls: Sequence[str], database: str, tls: ClientTls | Non
 
 
 async def find_target(urls: Sequence[str], database: str, tls: ClientTls | None = None) -> str | list[TargetShard]:
-    """The address of the database's first member, or its shards, from the first node that answers.
+    """Return the address of a database's first member, or its shards, as told by the first of `urls` that knows.
 
-    Raises: Unavailable, with the answer of each address.
+    Raises: Unavailable, with the failure of each address.
     """
     failures = []
-    for url in map(without_users, urls):  # no request sends them, and a failure goes into the log
+    for url in map(without_users, urls):  # Passwords are never sent, and must not reach the log.
         try:
             return await asyncio.get_running_loop().run_in_executor(None, _ask, url, database, tls)
         except (RequestFailed, ServerNotReachable, Unavailable) as error:

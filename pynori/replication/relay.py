@@ -1,4 +1,7 @@
-"""Hands a client's request on to the node of another instance. It goes with this node's rights: callers check first."""
+"""Forwards a client's request to the node of another instance.
+
+The request is sent with this node's rights, so the caller must have checked the client's permissions first.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +23,9 @@ async def relay(
     wait_ms: int = 0,
     body: bytes | None = None,
 ) -> bytes | None:
-    """The answer to a request; None: the node does not answer. Raises: OperationFailed when it refuses.
+    """Send a request to a node, and return the body of its response, or None if the node cannot be reached.
 
-    wait_ms: 0 stands for PEER_RESPONSE_WAIT_MS.
+    A `wait_ms` of 0 stands for PEER_RESPONSE_WAIT_MS. Raises OperationFailed if the node responds with an error.
     """
 
     def post() -> bytes:

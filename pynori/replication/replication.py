@@ -1,4 +1,12 @@
-"""Replication of one database: its links in both directions, its conflicts, and saves that wait for other instances."""
+"""The replication of one open database: its links in both directions, its conflicts, and saves that wait for replicas.
+
+The server calls `link_to` with the destinations that the database should send to, and `accept` for each link that
+another instance opens. `Replication` starts and ends the links, and holds tombstones for the receivers that still need
+them.
+
+A *Member* is an instance that is up to date, a *Rehab* is a former Member that has fallen behind or failed, and a
+*Promotable* is a new instance that is still being filled.
+"""
 
 from __future__ import annotations
 
@@ -36,9 +44,10 @@ class Replication:
         own: Callable[[Mapping[str, Any]], str],
         tls: ClientTls | None = None,
     ) -> None:
-        """introduce gives the fields `node`, `url` and `group` of the hello that opens a link, see PROTOCOL.md.
+        """Set up replication without any links yet.
 
-        own gives the vector of the message Own for a sender's hello.
+        `introduce` returns the fields `node`, `url` and `group` of the hello that opens a link. `own` returns the
+        vector of the message Own for a sender's hello. PROTOCOL.md describes both.
         """
         self.resolver = Resolver(database, scripts, rules)
         self.lineage = Lineage(database)
@@ -78,9 +87,9 @@ class Replication:
     ) -> None:  # fmt: skip
         """Send to these destinations from now on, and resolve conflicts by these rules.
 
-        receivers: the owners of tombstones for whom deletions are kept. Some get nothing from here at present, and will
-        again. holders: the tags of the other instances that had all documents at some time. A save that waits for
-        replicas counts them.
+        `receivers` has the names under which tombstones are held (`Destination.owner`). It may include receivers that
+        have no link from here at present, but will have one again. `holders` has the tags of the other instances that
+        had all documents at some time. A save that waits for replicas counts only those.
         """
         if self._closed:
             return
@@ -101,7 +110,7 @@ class Replication:
         self._pause_links()
 
     def pause_tasks(self, reason: str) -> None:
-        """Stop the links of tasks for a reason, or let them go on, for ""."""
+        """Pause the links of external replication tasks for a reason, or resume them if `reason` is empty."""
         if reason != self._pause:
             self._pause = reason
             self._pause_links()
@@ -112,6 +121,7 @@ class Replication:
             link.pause("is paused by an operator" if self.is_paused(destination) else of_tasks)
 
     def _keep_deletions_for(self, receivers: frozenset[str]) -> None:
+        """Hold all tombstones for new receivers, and release those of former ones, unless a link manages the hold."""
         before, self._receivers = self._receivers, receivers
         for owner in receivers - before:
             if not self._needs_deletions(owner, frozenset()):
@@ -124,13 +134,16 @@ class Replication:
         return owner in receivers or any(owner == each.owner for each in self._outgoing)
 
     async def _end(self, link: OutgoingLink) -> None:
-        """Close a link. Tombstones stay for a receiver that has another address now, or gets nothing at present."""
+        """Close a link, and release its tombstones unless the receiver has a new link or is expected to get one."""
         await link.close()
         if not self._needs_deletions(link.destination.owner, self._receivers):
             self._database.tombstones.release(link.destination.owner)
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """The channel on which another instance sends. Raises: InvalidArgument, LimitExceeded."""
+        """Accept a link from another instance, and return its channel. It replaces an older link from that instance.
+
+        Raises: InvalidArgument, LimitExceeded.
+        """
         if hello.get("version") != VERSION:
             raise InvalidArgument(f"the replication protocol must have version {VERSION}, got {hello.get('version')}")
         if len(self._incoming) >= limits.REPLICATION_LINKS_MAX:
@@ -185,15 +198,15 @@ class Replication:
         is_unreplaced: Callable[[], bool] = lambda: False,
         origin: str = "",
     ) -> int:
-        """Wait until `count` other instances have the writes up to `etag` on disk; returns how many have.
+        """Wait until `count` other instances have the writes up to `etag` on disk, and return how many have.
 
-        is_unreplaced: tells whether the rows that the caller waits for are all still the newest. An instance that has
-        passed `etag` has got those, even if it lacks other writes.
-        origin: the tag of the instance that has made the writes, if that is another one.
+        A `count` of None asks for a majority of the group, this instance included. The group is its Members and Rehabs:
+        a Rehab has the older documents, and a group that shrank with each lost Member would always have its majority. A
+        Promotable does not count, because it is still getting the documents for the first time.
 
-        count None: a majority of the group, this instance included. The group is its Members and Rehabs: a Rehab has
-        the older documents, and a group that shrank with each lost Member would always have its majority. A Promotable
-        does not count, for it still gets the documents for the first time.
+        `is_unreplaced` tells whether the rows that the caller waits for are all still the newest. An instance that has
+        passed `etag` then has those rows, even if it lacks other writes. `origin` is the tag of the instance that has
+        made the writes, if that is another one.
 
         Raises: TimeoutExpired, if `throw`. The documents stay written, and are still sent.
         """
@@ -234,7 +247,7 @@ class Replication:
         return [tag for tag in behind if tag in self._holders]
 
     async def send_up_to(self, tag: str, etag: int, wait_s: float) -> bool:
-        """Link to another instance now, and return whether it gets an etag in time."""
+        """Reconnect to the instance on the node `tag` at once, and return whether it accepts `etag` within `wait_s`."""
         for link in self.outgoing:
             if link.destination.is_internal and link.destination.name == tag:
                 link.hurry()
@@ -265,5 +278,6 @@ class Replication:
         return len(confirmed & self._holders)
 
     def _accepted(self) -> None:
+        """Wake everything that waits for receivers to accept more."""
         for changed in self._progress:
             changed.set()

@@ -1,7 +1,7 @@
-"""Resolves the conflicts of one database by its rules: each when it comes, and all of them when the rules change.
+"""Resolves the conflicts of one database in a background task: each as it arises, and all when the rules change.
 
-A resolution states the versions that it was made from. If the document has other versions by then, the database refuses
-it, and the resolver begins again with those.
+`conflicts.py` has the rules. A resolution names the versions that it was made from. If the document has other versions
+by the time it is written, the database refuses it, and the resolver starts again with those.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from pynori.js.scripts import Scripts
 from pynori.replication.conflicts import ConflictRules, ordered, script_input, script_of, winner
 from pynori.runtime.reporting import log
 
-_TOMBSTONE = b"true"  # what a script gives that wants the document deleted
+_TOMBSTONE = b"true"  # the result of a script that asks for the document's deletion
 
 
 class Resolver:
@@ -45,7 +45,7 @@ class Resolver:
         await asyncio.wait({self._task})
 
     def found(self, ids: Sequence[str]) -> None:
-        """Take the ids of documents that have come into conflict."""
+        """Queue the ids of documents that have come into conflict. If too many wait, scan all conflicts instead."""
         if self.rules.is_empty:
             return
         if len(self._waiting) + len(ids) > limits.CONFLICTS_WAITING_MAX:
@@ -55,7 +55,7 @@ class Resolver:
         self._wake.set()
 
     def follow(self, rules: ConflictRules) -> None:
-        """Use these rules from now on, also for the conflicts that there are already."""
+        """Use these rules from now on, and apply them to the existing conflicts too."""
         if rules != self.rules:
             self.rules = rules
             self.failures.clear()
@@ -106,6 +106,7 @@ class Resolver:
             return
 
     async def _merged(self, versions: Sequence[Version]) -> Merged | None:
+        """Return the resolution that the script or else the other rules choose, or None if the conflict stays."""
         script = script_of(self.rules, versions)
         if script is not None:
             try:
@@ -129,7 +130,7 @@ class Resolver:
         return Merged(with_default_collection(merged.body, undeleted[0].collection))
 
     async def run_script(self, script: str, documents: Sequence[bytes], has_tombstone: bool) -> ScriptOutcome:
-        """Call a merge script, and store nothing. documents: JSON. Raises: JavaScriptError."""
+        """Call a merge script on documents in JSON, without storing anything. Raises: JavaScriptError."""
         program = Program("resolve", (script,), realm=self._database.id)
         fields = {"docs": b"[%b]" % b",".join(documents), "has_tombstone": b"true" if has_tombstone else b"false"}
         outcome = self._scripts.call_short(program, Input(fields), load_nothing)
@@ -160,7 +161,7 @@ def with_default_collection(document: bytes, collection: str) -> bytes:
 
 
 def merged_by(outcome: ScriptOutcome) -> Merged | None:
-    """The document that a script has returned; None: it leaves the conflict to the next rule."""
+    """Return the resolution that a script has returned, or None if it leaves the conflict to the next rule."""
     value = bytes(outcome.value)
     if value == _TOMBSTONE:
         return Merged(None)

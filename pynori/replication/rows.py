@@ -1,7 +1,11 @@
-"""Single rows of an instance as a comparison sees them, and the two repairs of one: publish it again, or delete it.
+"""Reads single rows of an instance for a comparison (`sides.py`), and repairs them.
 
-Both repairs are frames that the instance applies to itself, so the engine checks them, and replication does the rest.
-A revision cannot get a new change vector, and is published by a command.
+A *row* is one stored version of an item. It is *alive* until it is replaced or purged, and its *head* is the row
+without its body. There are two repairs: to *publish* a row again as a new version, which all other instances then
+receive, or to delete it.
+
+Both repairs are built as replication frames that the instance applies to itself, so the engine validates them, and
+ordinary replication spreads them. A revision cannot get a new change vector, so it is published by a command instead.
 """
 
 from __future__ import annotations
@@ -36,9 +40,9 @@ _KEPT_FLAGS = _FROM_CLUSTER | Flag.HAS_REVISIONS | Flag.ARCHIVED | Flag.REVERTED
 
 
 class ItemKey(msgspec.Struct, array_like=True, frozen=True, order=True):
-    """What names an item on all instances."""
+    """Identifies an item on all instances, unlike an etag. `folded` is the same with a case-insensitive id."""
 
-    id: str  # as one of them spells it
+    id: str  # as one of the instances spells it
     kind: int  # DOCUMENT, also for its tombstone and its versions in conflict; or a `Kind`
     name: bytes  # of an extension
 
@@ -65,7 +69,7 @@ class Repair(msgspec.Struct, array_like=True, frozen=True):
 
 
 def head_of(snapshot: DocumentSnapshot, etag: int) -> StreamItem | None:
-    """A row without its body; None: it is not alive."""
+    """Return the row with this etag without its body, or None if it is no longer alive."""
     found = snapshot.heads_since(etag - 1, 1, True) if etag > 0 else []
     return found[0] if found and found[0].etag == etag else None
 
@@ -75,7 +79,11 @@ def item_key(head: StreamItem) -> ItemKey:
 
 
 def can_be_published(head: StreamItem) -> bool:
-    """As a new version. A revision is named by its change vector, and keeps it; the others never travel."""
+    """Return whether a row can be published as a new version.
+
+    A revision cannot, because its change vector is its name. Contents, notes and what indexes write are never
+    replicated.
+    """
     return item_key(head).kind not in (Kind.REVISION, Kind.CONTENT, Kind.NOTE) and not head.item_flags & _FROM_INDEX
 
 
@@ -84,6 +92,7 @@ def keys_of(snapshot: DocumentSnapshot, etags: Sequence[int]) -> list[ItemKey]:
 
 
 def rows_of(snapshot: DocumentSnapshot, database: Database, keys: Sequence[ItemKey]) -> list[list[Row]]:
+    """Return the current rows of each key, including deletions. A document in conflict has several."""
     found = []
     for key in keys:
         heads: Sequence[StreamItem | None]
@@ -103,7 +112,7 @@ def _row(snapshot: DocumentSnapshot, head: StreamItem) -> Row:
 
 
 async def repair(database: Database, repairs: Sequence[Repair]) -> list[str]:
-    """Carry repairs out, some in each transaction; returns the ids that are in conflict by them."""
+    """Carry out repairs, several in each transaction. Return the ids of the documents that this put into conflict."""
     conflicts: list[str] = []
     waiting = iter(repairs)
     while True:
@@ -118,7 +127,7 @@ async def repair(database: Database, repairs: Sequence[Repair]) -> list[str]:
 
 @with_our_errors
 def _next_batches(database: Database, waiting: Iterator[Repair]) -> tuple[Batch, Batch]:
-    """A frame, and the commands that publish revisions."""
+    """Build the next repairs: one batch with a frame of items, and one with the commands that publish revisions."""
     items: list[bytes] = []
     size_bytes, batch, revisions = 0, Batch(), Batch()
     with closing(DocumentSnapshot(database.store)) as snapshot:
@@ -143,9 +152,13 @@ def _next_batches(database: Database, waiting: Iterator[Repair]) -> tuple[Batch,
 
 
 def _deletion(snapshot: DocumentSnapshot, head: StreamItem, ticks: int, deleted_by: str) -> bytes:
-    """The least deletion that ends a row, so that whatever has followed the true one follows this one too."""
+    """Build a deletion of a row, with the lowest change vector that still supersedes the row.
+
+    Any version that has followed the original deletion is then newer than this one too.
+    """
     if item_key(head).kind == DOCUMENT:
-        # Of equal vectors the deletion stays. The flag says that its revision, if it has one, comes by itself.
+        # A deletion wins over a document with the same vector. The flag says that the revision of the deletion, if
+        # there is one, arrives separately.
         flags = Flag.HAS_REVISIONS if snapshot.extension_counts(Kind.REVISION)[0] else 0
         return _item(head, b"", head.change_vector, ticks, flags)
     ((tag, _, id),) = parse_vector(deleted_by)

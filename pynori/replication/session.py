@@ -1,15 +1,16 @@
-"""The state machines of both ends of a replication link, without I/O: what is sent, what is accepted, what is next.
+"""The state machines of both ends of a replication link. They do no I/O: `outgoing.py` and `incoming.py` drive them.
 
-Whenever something may have changed, `Sender.next_step` says whether to read items, to tell the position, or to wait.
-The sender may be REPLICATION_WINDOW batches ahead of what the receiver has accepted.
+Each batch carries a *position*, the sender's etag up to which the receiver needs nothing more. The receiver *accepts* a
+batch once it is on disk, and the sender may be REPLICATION_WINDOW batches ahead of that. Whenever something may have
+changed, `Sender.next_step` says whether to read items, to tell the position, or to wait.
 
-The stream leaves out rows that later ones have replaced. So a receiver in the middle of it may lack a document that
-was written before its position. A position is *complete* only if a snapshot of the sender ended there: the receiver
-then has every earlier write, in that version or a later one.
+The stream leaves out rows that later ones have replaced. So a receiver in the middle of it may lack a document that was
+written before its position. A position is *complete* only if a snapshot of the sender ended there: the receiver then
+has every earlier write, in that version or a later one.
 
-A batch without items tells a position or a vector, at most every REPLICATION_NEWS_MS. Each item that is applied moves
-the receiver's own vector. If the receiver told that at once, every commit of one instance would cost each of the others
-a commit too.
+A batch without items *tells* the receiver a new position or change vector, at most every REPLICATION_NEWS_MS. The limit
+is needed because each item that an instance applies changes its own vector. If it told the others at once, every commit
+of one instance would cost each of the others a commit too.
 """
 
 from __future__ import annotations
@@ -111,11 +112,11 @@ class Sender:
         return batch
 
     def tell(self, now: float) -> ReplicationBatch:
-        """A batch without items, with position and vector as the last `next_step` saw them."""
+        """Return a batch without items, with the position and the vector that the last `next_step` saw."""
         return self._record_batch(self._vector, b"", now)
 
     def accept(self, accepted: Accepted) -> None:
-        """Note the answer to the oldest batch. Raises: InvalidArgument when it answers another one."""
+        """Record the acceptance of the oldest batch in flight. Raise InvalidArgument if it names another position."""
         if not self.in_flight or self.in_flight[0] != accepted.position:
             raise InvalidArgument(f"the receiver accepts position {accepted.position}, which is not the next one")
         self.in_flight.popleft()
@@ -137,7 +138,7 @@ class Sender:
         return self.position > (self.in_flight[-1] if self.in_flight else self.accepted)
 
     def _is_known(self, vector: str) -> bool:
-        """Whether the receiver's vector covers this one: other instances have told it."""
+        """Return whether the receiver's vector already covers `vector`, as it may through other instances."""
         return compare_vectors(vector, self.vector) in ("equal", "older")
 
     def _record_batch(self, vector: str, frame: bytes, now: float) -> ReplicationBatch:
@@ -169,7 +170,7 @@ class Receiver:
         self._waiting.append(batch)
 
     def next(self) -> ReplicationBatch | None:
-        """The batch to apply now; it stays the next one until `done`."""
+        """Return the batch to apply now, or None. It stays in the queue until `done` is called."""
         return self._waiting[0] if self._waiting else None
 
     def done(self) -> None:

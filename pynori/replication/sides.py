@@ -1,8 +1,15 @@
-"""One instance as a side of a comparison, on this node or on another one; and the keys in which sides differ.
+"""Compares the items of several instances by their hashes, to find the keys in which they differ.
 
-The keys of all items are spread over DIGEST_RANGES ranges by their hashes. Sides tell one hash of everything; if these
-differ, the sums of the ranges; and for the ranges that differ, a hash of each item. No side holds a snapshot for long,
-so an item that is written meanwhile may seem to differ: callers look at each key again. PROTOCOL.md has the messages.
+A *side* is one instance in a comparison: a `LocalSide` on this node, or a `RemoteSide`, which calls `serve_side` on
+another. The keys of all items are spread over DIGEST_RANGES ranges by their hashes. A comparison narrows down in three
+steps:
+
+1. `total`: each side reports one hash of everything.
+2. `sums`: if those differ, each side reports the sum of the hashes in each range.
+3. `entries`: for the ranges that differ, each side reports a hash of each item.
+
+No side holds a snapshot for long, so an item that is written meanwhile may seem to differ. Callers must check each key
+again. PROTOCOL.md has the messages.
 """
 
 from __future__ import annotations
@@ -34,35 +41,35 @@ _ENTRY = struct.Struct("<QQQ")  # hash of the key, hash of the content, etag
 
 
 class Standing(msgspec.Struct):
-    """How far an instance has come."""
+    """The progress of an instance: what it has received, purged and applied."""
 
     id: str
     vector: str
     purged_etag: int  # of the last tombstone that it has dropped
-    first_command: int  # of cluster-wide transactions that it has not applied
+    first_command: int  # the number of the first command of a cluster-wide transaction that it has not applied
     raft_index: int
-    is_complete: bool  # it has been fed with everything
+    is_complete: bool  # it is not still being filled or catching up
 
 
 class Side(Protocol):
-    """What a comparison asks of an instance. Raises: PynoriError."""
+    """What a comparison asks of an instance. Every method may raise PynoriError."""
 
     async def standing(self) -> Standing: ...
 
     async def total(self) -> tuple[int, bytes]:
-        """Read all items; returns their number and one hash."""
+        """Read all items, and return their number and one hash of them all."""
 
     async def sums(self) -> bytes:
-        """Those of all ranges, as `total` has found them."""
+        """Return the sum of hashes and the number of rows of each range, as the last `total` has computed them."""
 
     async def entries(self, wanted: bytes) -> bytes:
-        """Read the items of the ranges whose byte is not 0."""
+        """Return key hash, content hash and etag of each item in the ranges whose byte in `wanted` is not 0."""
 
     async def keys(self, etags: list[int]) -> list[ItemKey]:
-        """The keys of those of these rows that are still alive."""
+        """Return the keys of the rows with these etags, skipping rows that are no longer alive."""
 
     async def rows(self, keys: list[ItemKey]) -> list[list[Row]]:
-        """For each key its rows, with deletions."""
+        """Return the rows of each key, including deletions."""
 
     async def repair(self, repairs: list[Repair]) -> None: ...
 
@@ -114,6 +121,7 @@ class LocalSide:
         return await asyncio.get_running_loop().run_in_executor(None, read)
 
     async def _scan(self, sums: bytearray | None, wanted: bytes | None) -> bytes:
+        """Hash all rows in steps, each with its own snapshot. Add to `sums`, or return the entries of `wanted`."""
         after, found = 0, bytearray()
         while True:
             after, entries = await self.read(digest_rows, after, sums, wanted)
@@ -178,7 +186,7 @@ def _parts(values: list[T]) -> Iterator[list[T]]:
 
 @asynccontextmanager
 async def remote_side(url: str, database: str, group: str, tls: ClientTls | None) -> AsyncIterator[Side]:
-    """The instance of a group on the node at `url`. Raises: ChannelClosed."""
+    """Connect to a group's instance on the node at `url`, and yield it as a side. Raises: ChannelClosed."""
     side, hello = RemoteSide(), {"database": database, "group": group}
     side.channel = await connect(url, OPERATION, hello, side.take, side.end, only_nodes(tls))
     try:
@@ -188,7 +196,7 @@ async def remote_side(url: str, database: str, group: str, tls: ClientTls | None
 
 
 def serve_side(side: Side) -> tuple[Channel, Callable[[], Coroutine[Any, Any, None]]]:
-    """The other end of `remote_side`: a channel, and what serves it until it ends."""
+    """Return a channel for the requests of a `RemoteSide`, and a coroutine function that serves them until it ends."""
     calls: dict[str, tuple[Callable[..., Awaitable[object]], Any]] = {
         "standing": (side.standing, tuple[()]),
         "total": (side.total, tuple[()]),
@@ -224,7 +232,7 @@ def serve_side(side: Side) -> tuple[Channel, Callable[[], Coroutine[Any, Any, No
 
 
 async def ask_all(sides: Mapping[str, Side], ask: Callable[[Side], Awaitable[T]]) -> dict[str, T]:
-    """Ask all sides at once. Raises: OperationFailed, which names the node."""
+    """Call `ask` on all sides at once, and return the results by tag. Raises OperationFailed, which names the node."""
     results = await asyncio.gather(*(ask(side) for side in sides.values()), return_exceptions=True)
     found = {}
     for tag, result in zip(sides, results, strict=True):
@@ -237,7 +245,10 @@ async def ask_all(sides: Mapping[str, Side], ask: Callable[[Side], Awaitable[T]]
 
 
 async def differing_rows(sides: Mapping[str, Side]) -> AsyncGenerator[list[dict[str, list[int]]]]:
-    """After `total`, a page at a time: for each key that differs, the etags of its rows on the sides that have any."""
+    """Yield the keys that differ, a page at a time. `total` must have been called on all sides.
+
+    Each key is given as a dictionary with the etags of its rows, by the tag of each side that has any.
+    """
     loop = asyncio.get_running_loop()
     for wanted in await loop.run_in_executor(None, _pages, await ask_all(sides, lambda side: side.sums())):
         entries = await ask_all(sides, lambda side: side.entries(wanted))  # noqa: B023 (awaited at once)
@@ -245,7 +256,7 @@ async def differing_rows(sides: Mapping[str, Side]) -> AsyncGenerator[list[dict[
 
 
 def _pages(sums: Mapping[str, bytes]) -> list[bytes]:
-    """The ranges that differ, in pages of COMPARISON_PAGE_ITEMS or fewer rows on each side."""
+    """Group the ranges that differ into pages of about COMPARISON_PAGE_ITEMS rows. Each is a `wanted` for `entries`."""
     pages: list[bytearray] = []
     room = 0
     for place, ranges in enumerate(zip(*map(_RANGE.iter_unpack, sums.values()), strict=True)):

@@ -1,4 +1,4 @@
-"""Keeps the links of one instance below a rate together, so that an idle link leaves its share to a busy one."""
+"""Limits the combined rate of an instance's links, so that an idle link leaves its share to a busy one."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Throttle:
         self._spent_until = {rate: until for rate, until in self._spent_until.items() if rate in rates}
 
     async def pay(self, size_bytes: int, bytes_per_second: int) -> None:
-        """Return when the rate has made up for these bytes, and for those that other links have sent before."""
+        """Sleep for as long as these bytes take at the given rate, after those that other links have sent before."""
         now = asyncio.get_running_loop().time()
         until = max(now, self._spent_until.get(bytes_per_second, now)) + size_bytes / bytes_per_second
         self._spent_until[bytes_per_second] = until

@@ -1,7 +1,11 @@
-"""Compares the members of a group while they are in use, names the items that differ, and repairs them.
+"""Compares the members of a database group while they are in use, reports the items that differ, and repairs them.
 
-Hashes give the keys that may differ (`sides.py`). A key does differ if its rows are not the same on all members after
-each has got everything that the others had, and nobody has written it meanwhile.
+Comparing hashes gives the *suspects*, the keys that may differ (`sides.py`). Some only seem to, because replication is
+still carrying them. So their rows are read, all members are given time to catch up with each other, and the rows are
+read again. A key does differ if its rows have not changed in between, and are not the same on all members.
+
+A repair publishes the newest version again, or deletes the item (`rows.py`). If a member lacks an item and has purged
+tombstones, the item may have been deleted or may never have arrived. The caller then has to decide.
 """
 
 from __future__ import annotations
@@ -19,7 +23,8 @@ from pynori.replication.rows import ItemKey, Repair, Row
 from pynori.replication.sides import Side, Standing, ask_all, differing_rows
 
 KEEP, DELETE = "keep", "delete"  # what to do with an item that some members lack and may have deleted
-_REPAIR_ROUNDS = 3  # a repair that races with other writes of its instance can be taken for known, and is repeated
+# A repair that races with other writes of its instance can be mistaken for a known version, and is then repeated.
+_REPAIR_ROUNDS = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,7 +33,7 @@ class Difference:
 
     key: ItemKey
     rows: dict[str, list[Row]]  # by tag
-    may_be_deleted: bool  # the members without it have dropped tombstones, and one may have been its own
+    may_be_deleted: bool  # the members that lack it have purged tombstones, perhaps this item's too
 
 
 @dataclass(slots=True)
@@ -41,7 +46,12 @@ class Report:
 
 
 async def verify(sides: Mapping[str, Side], repairs: bool = False, missing: str | None = None) -> Report:
-    """sides: by tag. missing: KEEP, DELETE or None, which leaves such items. Raises: OperationFailed."""
+    """Compare the sides, which are given by tag, and with `repairs` also repair the differences.
+
+    `missing` says what to do with an item that may have been deleted: KEEP, DELETE, or None to leave it unrepaired.
+
+    Raises: OperationFailed.
+    """
     totals = await ask_all(sides, lambda side: side.total())
     report = Report({tag: count for tag, (count, _) in totals.items()})
     if len(set(totals.values())) < 2:
@@ -62,6 +72,7 @@ async def verify(sides: Mapping[str, Side], repairs: bool = False, missing: str 
 
 
 async def _suspects(sides: Mapping[str, Side], report: Report) -> list[ItemKey]:
+    """Return up to COMPARISON_DIFFERENCES_MAX keys whose hashes differ. If there are more, the report says so."""
     found: dict[object, ItemKey] = {}
     async with aclosing(differing_rows(sides)) as pages:
         async for page in pages:
@@ -77,7 +88,7 @@ async def _suspects(sides: Mapping[str, Side], report: Report) -> list[ItemKey]:
 
 
 async def _confirm(sides: Mapping[str, Side], keys: list[ItemKey], report: Report) -> list[Difference]:
-    """Put those of the keys into the report that do differ."""
+    """Set the report's differences to those of `keys` that still differ after the members have caught up."""
     before = await ask_all(sides, lambda side: side.rows(keys))
     standings, report.behind = await _catch_up(sides)
     after = await ask_all(sides, lambda side: side.rows(keys))
@@ -93,12 +104,15 @@ async def _confirm(sides: Mapping[str, Side], keys: list[ItemKey], report: Repor
 
 
 def _content(rows: Sequence[Row]) -> frozenset[int]:
-    """A deletion is as good as no row, unless it is in conflict."""
+    """Return the hashes by which rows are compared. A deletion counts as no row, unless it is in a conflict."""
     return frozenset(row.digest for row in rows if len(rows) > 1 or not row.is_deletion)
 
 
 async def _catch_up(sides: Mapping[str, Side]) -> tuple[dict[str, Standing], list[str]]:
-    """Wait until each member has what all have now. Returns how they stand, and the tags of those that have not."""
+    """Wait until each member has everything that any of them has now, for at most COMPARISON_CATCH_UP_MS.
+
+    Returns the standing of each, and the tags of those that are still behind.
+    """
     loop = asyncio.get_running_loop()
     deadline = loop.time() + limits.COMPARISON_CATCH_UP_MS / 1_000
     goals = standings = await ask_all(sides, lambda side: side.standing())
@@ -116,7 +130,7 @@ def _has(standing: Standing, goal: Standing) -> bool:
 
 
 def _plan(difference: Difference, missing: str | None, standings: Mapping[str, Standing]) -> list[tuple[str, Repair]]:
-    """The repairs of an item, each with the tag of the member that makes it."""
+    """Return the repairs of an item, each with the tag of the member that has to make it."""
     held = [(tag, row) for tag, rows in difference.rows.items() for row in rows]
     if difference.may_be_deleted and missing == DELETE:
         lacking = next(tag for tag, rows in difference.rows.items() if not rows)
