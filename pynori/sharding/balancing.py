@@ -1,4 +1,9 @@
-"""The settings by which a sharded database is balanced, and the choice of the bucket at which a shard is split."""
+"""The settings by which a sharded database is balanced, and the choice of the bucket at which a shard is split.
+
+Every document id hashes to a *bucket*, and a shard owns ranges of buckets. To split a shard, `sampled_buckets`
+estimates from a sample of its documents how large each bucket is, and `median_bucket` finds the bucket that divides the
+bytes most evenly.
+"""
 
 from __future__ import annotations
 
@@ -19,12 +24,13 @@ SPLIT_SIZE: Final = "Sharding.MaxShardSizeInMb"
 RATE: Final = "Sharding.MaxCopyMbPerSecond"
 MOVES: Final = "Sharding.MoveShards"
 SAMPLE_SIZE: Final = 2_000
-SMALLER_PART_MIN: Final = 0.1  # of a shard's documents; a split that takes away less is not worth its copy
+# The smaller side of a split must have more than this fraction of the shard's bytes, or it is not worth the copy.
+SMALLER_PART_MIN: Final = 0.1
 
 
 @dataclass(frozen=True, slots=True)
 class Balancing:
-    """What a database's settings say. A size or a rate of 0 is no limit."""
+    """The balancing settings of one database. A size or a rate of 0 means that there is no limit."""
 
     split_size_bytes: int = 64 * 1024 * MIB
     bytes_per_second: int = 50 * MIB
@@ -32,7 +38,7 @@ class Balancing:
 
 
 def checked_balancing(settings: Mapping[str, object] | None) -> Balancing:
-    """Raises InvalidArgument for a wrong value."""
+    """Parse the balancing settings among a database's settings. Raises InvalidArgument for a wrong value."""
     given = {name.strip().lower(): str(value).strip() for name, value in (settings or {}).items() if value is not None}
     default = Balancing()
 
@@ -50,7 +56,11 @@ def checked_balancing(settings: Mapping[str, object] | None) -> Balancing:
 
 
 def balancing_of(settings: Mapping[str, object] | None) -> Balancing:
-    """Return the settings that hold. An earlier version may have stored any value, and then nothing is balanced."""
+    """Return the balancing settings that are in effect.
+
+    An earlier version may have stored a value without validating it. If one is invalid, shards are neither split nor
+    moved.
+    """
     with suppress(InvalidArgument):
         return checked_balancing(settings)
     return Balancing(split_size_bytes=0, moves_shards=False)
@@ -58,7 +68,7 @@ def balancing_of(settings: Mapping[str, object] | None) -> Balancing:
 
 @with_our_errors
 def sampled_buckets(database: Database) -> Counter[int]:
-    """Return the bytes in each bucket of some documents at even distances in a shard. Call it in a thread."""
+    """Sample a shard's documents at evenly spaced etags, and return their bytes by bucket. Call it in a thread."""
     sizes = Counter[int]()
     with closing(database.snapshot()) as snapshot:
         _, _, last_etag = snapshot.counts()
@@ -74,7 +84,10 @@ def sampled_buckets(database: Database) -> Counter[int]:
 
 
 def median_bucket(sizes: Mapping[int, int]) -> int | None:
-    """Return the first bucket of the upper half, or None if nearly everything lies in one bucket."""
+    """Return the bucket at which to split, which is the first one of the upper half by size.
+
+    Return None if nearly all bytes are in one bucket, so that no split would help.
+    """
     buckets = sorted(sizes)
     total = sum(sizes.values())
     below = accumulate(sizes[bucket] for bucket in buckets)

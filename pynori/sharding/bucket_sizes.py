@@ -1,7 +1,12 @@
-"""Measures how the bytes of a database are spread over the buckets.
+"""Estimates how the bytes of a database are spread over the buckets, to which the ids of its documents hash.
 
-Each kind of row is read on its own, so a few large attachments are found among any number of documents. A kind with few
-rows is read completely. Of the others, short runs at even distances are read, and each row stands for those around it.
+Each kind of row (documents, revisions, attachments, counters, time series) is read separately, so that a few large
+attachments are found among any number of documents. A kind with few rows is read completely. The others are sampled:
+short *runs* of consecutive rows are read at evenly spaced etags, and each row gets a *weight*, which is the number of
+rows that it represents.
+
+The *content* of an attachment, its bytes, is stored once however many rows refer to it, and those rows may be in
+different buckets. Contents are therefore counted separately from rows.
 """
 
 from __future__ import annotations
@@ -21,9 +26,10 @@ from pynori.documents.database import Database
 from pynori.documents.kinds import Flag, Kind
 from pynori.errors import with_our_errors
 
-ROWS_MAX: Final = 50_000  # that are read of each kind
-RUN_COUNT: Final = 2_000  # over which they are spread if there are more
-ENTRY_COUNT: Final = 2_000  # neighbouring buckets are listed as one until they have one such part of all bytes
+ROWS_MAX: Final = 50_000  # At most this many rows of each kind are read.
+RUN_COUNT: Final = 2_000  # A kind with more rows is sampled in this many runs.
+# Neighbouring buckets share an entry of the result as long as it has at most 1/ENTRY_COUNT of all bytes.
+ENTRY_COUNT: Final = 2_000
 ROW_OVERHEAD_BYTES: Final = 150  # about what the header, the id and the keys of a row take
 EXTENSION_KINDS: Final = (Kind.REVISION, Kind.ATTACHMENT, Kind.COUNTER, Kind.SEGMENT)
 
@@ -67,7 +73,7 @@ def _weighted_rows(snapshot: DocumentSnapshot) -> Iterator[tuple[_Row, float]]:
 
 
 def _sample(read: _Read, row_count: int, last_etag: int) -> Iterator[tuple[_Row, float]]:
-    """Yield rows of one kind, each with the number of rows that it stands for."""
+    """Yield all rows of one kind or a sample of them, each with the number of rows that it represents."""
     if row_count <= ROWS_MAX:
         yield from ((row, 1.0) for row in read(0, row_count))
         return
@@ -114,7 +120,10 @@ def _list_contents(references: Mapping[Content, Sequence[tuple[int, float]]]) ->
 
 
 def _condense(sizes: Counter[int]) -> list[tuple[int, int]]:
-    """Return a short list of buckets with their bytes. A large bucket always has an entry of its own."""
+    """Return (bucket, bytes) pairs in which small neighbouring buckets are added up under the first of them.
+
+    A large bucket always has an entry of its own.
+    """
     entry_bytes_max = sizes.total() // ENTRY_COUNT
     entries: list[tuple[int, int]] = []
     for bucket, size_bytes in sorted(sizes.items()):

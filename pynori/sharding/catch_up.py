@@ -1,10 +1,17 @@
-"""Keeps an instance that returns from serving its shard before it has the writes that it has missed.
+"""Keeps an instance that returns after a failure from serving its shard before it has the writes that it has missed.
 
-All nodes prefer the first Member that they can reach, so they go back to it in the moment in which they reach it again.
-A later Member has served until then. The instance therefore holds requests back until the later Members have sent what
-they have: when it opens, when a node connects to its own, when it moves forward in the order, and when it begins to
-stand in for another. If that takes longer than one step, it defers to them, and they serve until it has caught up.
-It defers only to a sibling that has itself said that it has other versions.
+The *Members* of a shard are its up-to-date instances, in a fixed order. They are each other's *siblings*. All nodes
+send requests to the first Member that they can reach, so they go back to an instance as soon as they reach it again.
+Until then, a later Member has served in its place (`stand_in.py`), and may have writes that it lacks.
+
+The instance therefore *catches up*: it holds requests back until the later Members have sent what they have. It does so
+when it opens, when a node connects to its own node, when it moves forward in the order, and when it begins to stand in
+for another Member.
+
+Catching up proceeds in *steps*. In each step, the instance makes one call to every later Member, which sends its writes
+for up to STEP_S and then responds whether any are still missing. If one step is not enough, the instance *defers*: it
+turns requests away, so that the later Members serve them until it has caught up. It defers only to a sibling that has
+itself said that it has other versions, so a sibling that hangs cannot stop the shard.
 """
 
 from __future__ import annotations
@@ -39,7 +46,10 @@ Send = Callable[[Instance, str, Sequence[Any]], Awaitable[Any]]
 
 
 class CatchUp:
-    """Whether one instance has the writes of the Members after it. Belongs to its event loop, whose times it keeps."""
+    """Tracks whether one instance has the writes of the later Members, and fetches them if it may not.
+
+    It belongs to the instance's event loop, and all of its times are those of that loop's clock.
+    """
 
     def __init__(self, database: Database, shard: Shard, network: Network) -> None:
         self.stand_in = StandIn(NEXT_STEP_S_MAX)
@@ -48,14 +58,17 @@ class CatchUp:
         self._loop = asyncio.get_running_loop()
         self._shard = shard
         self._later_nodes = self._nodes_behind(shard)
-        self._connection_count: int | None = None  # of its node, as of the last catch-up
+        # The node's connection count when the last catch-up began. A catch-up is due if the count differs, or this is
+        # None.
+        self._connection_count: int | None = None
         self._task: asyncio.Task[None] | None = None
-        self._was_away = True  # it has been opened or has overtaken another Member since its last catch-up began
+        # True if the instance has been opened, or has overtaken another Member, since its last catch-up began.
+        self._was_away = True
         self._defers_since: float | None = None
         self._ahead_at: dict[str, float] = {}  # by node: when a sibling last said that it has other versions
 
     def follow(self, shard: Shard) -> None:
-        """Take the present order of the Members."""
+        """Adopt the present order of the Members. If this instance has moved forward, a catch-up becomes due."""
         earlier_nodes = set(self._earlier_nodes)
         was_first = self._is_first
         self._shard = shard
@@ -75,7 +88,7 @@ class CatchUp:
 
     @property
     def defers(self) -> bool:
-        """Whether its siblings serve in its place. Otherwise it holds requests back while it catches up."""
+        """Whether this instance leaves requests to its siblings during a catch-up, instead of holding them back."""
         return self._defers_since is not None
 
     def _nodes_behind(self, shard: Shard) -> Sequence[str]:
@@ -103,14 +116,18 @@ class CatchUp:
             raise error(f"{self._shard.title} is catching up on node {self._network.node_tag}")
 
     def _admit_as_stand_in(self) -> None:
-        """Catch up once for each failure of an earlier Member, since a later one may have more of its writes."""
+        """Check a request that has come to this instance although it is not the first Member.
+
+        Each new failure of an earlier Member makes one catch-up due, since a later Member may have received more of the
+        failed one's writes. Raises ShardMoved if an earlier Member has just returned.
+        """
         if self.stand_in.note_request(list(filter(self._network.is_reachable, self._earlier_nodes))):
             self._connection_count = None
         if self.stand_in.gives_way:
             raise ShardMoved(f"{self._shard.title} goes back to an instance that has returned")
 
     def look(self) -> None:
-        """Begin to catch up if that is due."""
+        """Start a catch-up in the background, if one is due and none is running."""
         self._was_away &= bool(self._later_nodes)
         is_due = self._later_nodes and self._connection_count != self._network.connection_count
         if is_due and self._task is None and self._shard.is_current:
@@ -119,18 +136,22 @@ class CatchUp:
             self._connection_count = self._network.connection_count
 
     def note_complete(self) -> None:
-        """The instance is known to have all writes of the others."""
+        """Record that the instance is known to have all writes of the others, so that no catch-up is due."""
         self._was_away = False
         self._connection_count = self._network.connection_count
 
     async def _run(self, was_away: bool) -> None:
-        """Catch up. The last step holds requests back, since the siblings take writes while this instance defers."""
+        """Catch up, and defer to the siblings for as long as one step is not enough.
+
+        The siblings take new writes while this instance defers. The last step is therefore always one in which it holds
+        requests back.
+        """
         try:
             while await self._is_behind(was_away):
                 log.info("sharding", "another instance serves until this one has caught up", db=self._shard.name)
                 self._defers_since = self._loop.time()
                 while await self._is_behind(was_away=True):
-                    pass  # each step takes its time
+                    pass  # This is not a busy loop, since each step waits for the siblings.
                 self._defers_since = None
                 was_away = True
         finally:
@@ -143,7 +164,11 @@ class CatchUp:
         return any(await together(self._is_behind_node(node, was_away) for node in self._later_nodes))
 
     async def _is_behind_node(self, node: str, was_away: bool) -> bool:
-        """A sibling that has failed counts as having nothing, so this instance serves as after any failure."""
+        """Run one step with one sibling, and return whether this instance still lacks writes of it.
+
+        A sibling that does not respond counts as having no such writes, so this instance serves as after any failure.
+        The exception is a sibling that has said within the last PATIENCE_S that it has some.
+        """
         try:
             is_behind = await self._ask_by_any_way(Instance.of(self._shard, node), was_away)
         except (TimeoutError, PynoriError) as error:
@@ -161,7 +186,11 @@ class CatchUp:
         return is_behind
 
     async def _ask_by_any_way(self, sibling: Instance, was_away: bool) -> bool:
-        """An instance that has been serving asks only directly: behind a cut link, it has most of the writes."""
+        """Call a sibling directly. If that fails and this instance was away, call it through other nodes.
+
+        An instance that has been serving does not try other nodes, because it has most of the writes even if its link
+        to the sibling is cut.
+        """
         try:
             return await self._ask(sibling, self._network.send)
         except (TimeoutError, NodesNotReachable, NoResponse):
@@ -170,9 +199,13 @@ class CatchUp:
         return await self._ask(sibling, self._network.send_through_others)
 
     async def _ask(self, sibling: Instance, send: Send) -> bool:
-        """Make the call, and again for as long as the sibling is being opened or has an older topology."""
+        """Ask a sibling to send the missed writes, and return whether some are still missing.
+
+        The call is repeated for as long as the sibling is being opened or has an older topology.
+        """
         database = self._database
-        all_own_writes = f"{database.node_tag}:{ETAG_MAX}-{database.id}"  # also those that are still on their way
+        # Claim all writes of this instance, including those that are still on their way.
+        all_own_writes = f"{database.node_tag}:{ETAG_MAX}-{database.id}"
         vector = merge_vectors(database.change_vector, all_own_writes)
         arguments = (self._network.node_tag, self._shard.stamp, vector, self.defers)
         async with asyncio.timeout(RESPONSE_S_MAX):

@@ -1,12 +1,18 @@
 """The coordinator's side of a batch over several shards, which is a two-phase commit.
 
-The coordinator is the instance that was given the batch. The other shards prepare their parts (`intents.py`), and
-standbys get copies (`standby.py`). It then writes its own part together with a note, and that commit is the decision.
-The note stays until every part is applied. A transaction that is neither running nor noted was aborted, so an abort
-needs no write.
+The *coordinator* is the instance that was given the batch. It splits the batch into one *part* for each shard. The
+instances that get the other parts are the *participants*.
+
+1. Each participant locks the documents of its part, and stores the part without applying it (`intents.py`).
+2. In each replicated shard, a second instance, the *standby*, gets a copy of the part (`standby.py`).
+3. The coordinator writes its own part together with a *note*, which is a row that is not replicated. That commit is the
+   *decision*: from then on, the batch counts as committed.
+4. The participants apply their parts. The note is erased when all have done so.
+
+A transaction that is not running and has no note was aborted, so an abort needs no write.
 
 All parts get one timestamp. Each shard proposes its present time once the earlier writes to its locked documents have
-ended, and the latest proposal is taken. It is part of the decision.
+ended, and the coordinator takes the latest proposal. The timestamp is stored with the decision.
 """
 
 from __future__ import annotations
@@ -62,11 +68,11 @@ class _Attempt:
     transaction: Transaction
     split: Split
     parts: Mapping[int, Part]  # of the other shards, by their numbers
-    deadline: float | None  # of the wait for locks; None: nobody waits
-    asked: dict[int, Instance] = field(default_factory=dict)  # by the number of the shard
+    deadline: float | None  # When the wait for locks ends. None: a locked document fails the attempt at once.
+    asked: dict[int, Instance] = field(default_factory=dict)  # The participants, by the numbers of their shards.
     prepared: list[PreparedPart] = field(default_factory=list)
     standbys: list[Instance] = field(default_factory=list)
-    proposals: list[int] = field(default_factory=list)  # of the other shards, for the timestamp
+    proposals: list[int] = field(default_factory=list)  # The timestamps that the participants have proposed.
 
 
 class Coordinator:
@@ -75,7 +81,7 @@ class Coordinator:
     def __init__(
         self, database: Database, own: Instance, locks: Locks, shards: Shards, rand: Rand, admit: Callable[[], None]
     ) -> None:
-        """admit: raises ShardMoved unless the instance may write its own documents now."""
+        """`admit` must raise ShardMoved unless the instance may write its own documents now."""
         self._admit = admit
         self._database = database
         self._own = own
@@ -85,8 +91,9 @@ class Coordinator:
         self._rand = rand
         self._running: set[bytes] = set()  # the ids of the transactions whose callers wait
         self._undecided: set[bytes] = set()  # a failed sync has left it open whether these are committed
-        self._undelivered = self._load()  # the decisions that have notes, by the ids of their transactions
-        self.own_part_count = 0  # of the running transactions that write documents of this shard
+        # The decisions whose notes are not erased yet, by the ids of their transactions.
+        self._undelivered = self._load()
+        self.own_part_count = 0  # The number of running transactions that write documents of this shard.
 
     @with_our_errors
     def _load(self) -> dict[bytes, Decision]:
@@ -114,8 +121,9 @@ class Coordinator:
     async def write(self, batch: Batch, split: Split, is_accepted: bool, deadline: float) -> list[CommandResult]:
         """Write all parts of a batch, or none. `deadline` ends the wait for locks, by the time of the event loop.
 
-        All shards are asked at once, and none waits for a lock. If one meets a lock, it starts again and asks one
-        shard after the other, in the order of their numbers. Each may then wait, because that cannot form a cycle.
+        The first attempt asks all shards at once, and none of them waits for a lock. If one finds a document locked, a
+        second attempt asks one shard after the other, in the order of their numbers. Each may then wait, because that
+        order rules out a deadlock.
         """
         is_large = batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX
         own, parts = await gil.run(is_large, partial(_take_apart, batch, split))
@@ -127,6 +135,7 @@ class Coordinator:
     async def _attempt(
         self, own: Batch, parts: Mapping[int, Part], split: Split, is_accepted: bool, deadline: float | None
     ) -> list[CommandResult]:
+        """Run the two-phase commit once, under a new transaction id. Without a deadline, no shard waits for a lock."""
         if split.has_own_documents:
             self._admit()
         id = self._rand.random_bytes(16)
@@ -187,6 +196,7 @@ class Coordinator:
         return max(self._database.next_timestamp(), *attempt.proposals)
 
     async def _prepare(self, attempt: _Attempt, number: int) -> None:
+        """Have an instance of one other shard prepare its part, and record its response in the attempt."""
         shard, _ = attempt.split.foreign[number]
         part = attempt.parts[number]
         deadline = attempt.deadline
@@ -218,7 +228,7 @@ class Coordinator:
             await together(calls)
 
     async def _own_part(self, shard: Shard, own: Batch) -> PreparedPart:
-        """Return this instance's commands for documents."""
+        """Return this instance's own part, without the commands that stay local, so that a standby can get a copy."""
         part = await gil.run(own.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX, partial(Part.of_documents, own))
         return PreparedPart(shard, part, self._own.node, Progress.of(self._database))
 
@@ -228,13 +238,15 @@ class Coordinator:
         try:
             results = await self._database.submit_here(own, is_accepted, decision.timestamp)
         except (UnknownOutcome, asyncio.CancelledError):
-            self._undecided.add(id)  # the database is opened again, and then knows
+            self._undecided.add(id)  # The outcome is known once the database has been opened again.
             raise
         self._undelivered[id] = decision
         return results
 
     async def _abort(self, id: bytes, instances: Sequence[Instance]) -> None:
-        """Release the locks of participants and standbys. One that does not hear of it asks."""
+        """Tell the participants and standbys to drop their parts. One that misses the call asks for the
+        decision later.
+        """
         network = self._shards.network
         reachable = [instance for instance in instances if network.is_reachable(instance.node)]
         await asyncio.gather(
@@ -242,6 +254,10 @@ class Coordinator:
         )
 
     async def _apply_all(self, id: bytes, split: Split, asked: Mapping[int, Instance]) -> dict[int, list[bytes]]:
+        """Have all participants apply their parts, and return the records of their results by shard number.
+
+        Raises TimeoutExpired if one does not confirm. The batch is committed even then, and `deliver_old` tries again.
+        """
         calls = (self._apply(instance, id) for instance in asked.values())
         outcomes = dict(zip(asked, await asyncio.gather(*calls, return_exceptions=True), strict=True))
         failed = {number: outcome for number, outcome in outcomes.items() if isinstance(outcome, BaseException)}
@@ -249,7 +265,7 @@ class Coordinator:
         records = {number: outcome for number, outcome in outcomes.items() if isinstance(outcome, list)}
         if unconfirmed := outcomes.keys() - records.keys():
             number = min(unconfirmed)
-            # Clients send a batch again after most other errors.
+            # The error is TimeoutExpired because clients would send the batch again after most others.
             raise TimeoutExpired(
                 f"the batch is stored, but {split.foreign[number][0].title} has not confirmed its part, which it "
                 f"applies as soon as it can (node {asked[number].node}: {outcomes[number] or 'no result was kept'})"
@@ -257,7 +273,11 @@ class Coordinator:
         return records
 
     async def _apply(self, instance: Instance, id: bytes) -> Any:
-        """An instance that is being removed from its group opens its files again, and is waited for."""
+        """Have one participant apply its part.
+
+        An instance that is being removed from its group closes its files and opens them again, so the call is repeated
+        for up to REOPENING_S_MAX while its database is closed.
+        """
         deadline = asyncio.get_running_loop().time() + REOPENING_S_MAX
         while True:
             try:
@@ -288,6 +308,7 @@ class Coordinator:
             del self._undelivered[id]
 
     async def _deliver(self, id: bytes) -> None:
+        """Tell the remaining participants of a committed batch to apply it. Forget those that do, or that are gone."""
         for instance in list(self._undelivered[id].participants):
             with suppress(PynoriError):
                 try:

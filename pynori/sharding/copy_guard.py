@@ -1,4 +1,10 @@
-"""Pauses the copy that fills an instance of a shard before it takes the space that serving databases need."""
+"""Pauses the copying of documents to a new instance of a shard when its node runs short of disk space.
+
+A resharding, or the move of a shard to another node, fills a new instance by replication. That *copy* must not take the
+space that the serving databases on the node need. Before each replicated batch, the guard therefore *claims* the space
+that the batch is expected to take, and measures the disk. If the claims of all copies on the node exceed the spare
+space, the batch has to wait.
+"""
 
 from __future__ import annotations
 
@@ -28,20 +34,23 @@ class CopyGuard:
     """Watches one instance while a resharding or a move fills it. Belongs to its event loop."""
 
     def __init__(self, shard: Shard, node: str, space: CopySpace) -> None:
-        self.pause: str | None = None  # why the instance takes no more
+        self.pause: str | None = None  # Why the copy is paused, or None if it is not.
         self._database_name = sharding.plain_name(shard.name)
         self._node = node
         self._space = space
         self._is_copy = False
 
     def follow(self, shard: Shard) -> None:
+        """Note from the shard's present state whether this instance is being filled."""
         self._is_copy = shard.state is State.FILLING or shard.topology.is_move_target(self._node)
         if not self._is_copy:
             self.pause = None
 
     @asynccontextmanager
     async def claim_room(self, size_bytes: int) -> AsyncIterator[bool]:
-        """Yield whether a batch of this size may be written, and keep its space from other copies meanwhile."""
+        """Yield whether a batch of this size may be written. Until the block ends, other copies count its space as
+        used.
+        """
         if not self._is_copy:
             yield True
             return

@@ -1,11 +1,18 @@
-"""A *cut* is one snapshot of each shard, which together have all of a batch over several shards or none of it.
+"""Takes a consistent snapshot of a sharded database, for exports and backups.
 
-The shards stop taking parts of such batches, and finish those that they have. Once all have done so at the same time,
-no batch is half applied. They also stop applying cluster-wide transactions, and then all go up to the same raft index.
-Each shard takes its snapshot and goes on. Writes to a single shard never wait.
+A *cut* is one snapshot of each shard. Together, the snapshots have either all of a batch over several shards, or none
+of it. It is taken in three steps:
 
-A shard reports each step by pulling the next item of its call's input stream, which comes when it may go on.
-The shards stop their transactions one after the other, so that two cuts cannot wait for each other.
+1. The shards stop taking parts of such batches, and finish those that they have. Once all have done so at the same
+   time, no batch is half applied.
+2. The shards stop applying cluster-wide transactions. They do so one after the other, so that two cuts cannot wait for
+   each other.
+3. All shards apply those transactions up to the same raft index. Each then takes its snapshot, and resumes its work.
+
+Writes to a single shard never wait.
+
+The coordinator drives the steps through the input stream of its call to each shard (`Cut._orders`). A shard reports
+that it is ready for a step by pulling the next item, and the coordinator yields that item when the shard may go on.
 """
 
 from __future__ import annotations
@@ -19,14 +26,18 @@ from pynori.errors import ShardMoved
 from pynori.runtime.net.calls import Streamed, close_items
 from pynori.sharding.shards import Instance, Shards
 
-HOLD_S_MAX: Final = 10.0  # for which a shard holds batches back, before it gives the cut up
+HOLD_S_MAX: Final = 10.0  # A shard gives the cut up after it has held batches back for this long.
 
 
 class Cut:
     """The coordinator's side of one cut. Belongs to one event loop."""
 
     def __init__(self, shards: Shards, members: Sequence[Shard], choose_index: Callable[[], Awaitable[int]]) -> None:
-        """choose_index: is called while all shards stand still, and returns a raft index that none is beyond."""
+        """Prepare a cut of the shards in `members`.
+
+        `choose_index` is called when all of them have stopped applying cluster-wide transactions. It returns a raft
+        index that none of them has passed.
+        """
         self._shards = shards
         self._members = members
         self._choose_index = choose_index
@@ -63,7 +74,11 @@ class Cut:
         return streamed
 
     async def _orders(self, position: int) -> AsyncIterator[int]:
-        """Yield 0 when a shard is to end its batches, 0 when it is to stop its transactions, and the raft index."""
+        """Yield the three items of one shard's input stream, each when the shard may take the next step.
+
+        The first tells it to finish its batches, and the second to stop applying cluster-wide transactions. Their
+        value, 0, means nothing. The third is the raft index up to which it has to apply those transactions.
+        """
         self._ready.add(position)
         if len(self._ready) == len(self._members):
             self._are_ready.set()

@@ -1,10 +1,16 @@
-"""How an instance in doubt learns whether a batch over several shards was committed.
+"""How an instance learns whether a batch over several shards was committed, when nobody has told it.
 
-The coordinator knows. Without it, the evidence is a *receipt*: each shard stores one in the commit that writes its
-part, and replication carries the two together. Nobody writes a part before the decision, so one receipt proves a
-commit. If the coordinator is lost and no instance has a receipt, the batch is given up. Unlike after an abort, the
-target of a resharding may then have a part. Receipts expire after ten minutes, so a standby that has to wait notes the
-commit. A receipt also has the batch's timestamp, so whoever learns of a commit can date its part.
+Such an instance holds a *part* of the batch, which is the commands for its shard, and is *in doubt* (`held_parts.py`).
+It first asks the batch's coordinator, which has made the decision (`commit.py`).
+
+If the coordinator cannot tell, the instance looks for a *receipt*. Each shard stores one in the commit that writes its
+part, and replication carries the two together. Nobody writes a part before the decision, so a receipt on any instance
+proves that the batch was committed. A receipt also has the batch's timestamp, so whoever learns of the commit can write
+its own part with that timestamp. Receipts expire after ten minutes, so a standby that has to wait longer records the
+commit in its own note.
+
+If the coordinator is lost for good and no instance has a receipt, the batch is *given up*. This differs from an abort
+in one way: the lost node may have sent a part to the target of a resharding, which gets no receipts.
 """
 
 from __future__ import annotations
@@ -34,7 +40,7 @@ class Outcome(StrEnum):
     ABORTED = "aborted"
     GIVEN_UP = "given up"  # The coordinator is lost, and nobody has a receipt. It is never sent.
     PENDING = "pending"
-    APPLIED = "applied"  # it has the receipt of its shard's part
+    APPLIED = "applied"  # The instance has the receipt of its shard's part.
     UNKNOWN = "unknown"
 
 
@@ -44,7 +50,8 @@ PROOFS: Final = (Outcome.COMMITTED, Outcome.APPLIED)
 class PartState(msgspec.Struct, array_like=True, frozen=True):
     """What an instance knows about its shard's part of a transaction."""
 
-    outcome: Outcome  # PENDING: it has yet to write the part or drop it. COMMITTED: its copy of the part says so.
+    # PENDING: the instance has yet to write the part or drop it. COMMITTED: its copy of the part records the commit.
+    outcome: Outcome
     instance_id: str
     vector: str
     timestamp: int = 0  # of the batch, if it knows that the batch is committed
@@ -62,9 +69,10 @@ class Transaction(msgspec.Struct, array_like=True, frozen=True):
 
     id: bytes
     coordinator: Instance
-    coordinator_id: str  # of that instance, which gets a new one if it loses files
+    coordinator_id: str  # The coordinator's instance id, which changes if it loses its files.
     groups: list[str]  # the lower-case names of all shards that take part, including the coordinator's
-    wants_timestamp: bool = False  # the coordinator takes proposals for one, which that of version 0.3.0 does not
+    # Whether participants are to propose a timestamp. A coordinator of version 0.3.0 takes no proposals.
+    wants_timestamp: bool = False
 
 
 def add_receipt(batch: Batch, id: bytes, timestamp: int) -> None:
@@ -85,7 +93,11 @@ def receipt_timestamp(database: Database, id: bytes) -> int | None:
 
 
 async def find_decision(shards: Shards, transaction: Transaction) -> Verdict:
-    """Return COMMITTED, ABORTED, GIVEN_UP or PENDING. Raises the error of an instance that has to be asked."""
+    """Find out what has become of a transaction: COMMITTED, ABORTED, GIVEN_UP or PENDING.
+
+    The coordinator is asked first, and then all instances of the shards that take part. If nothing proves a commit and
+    an instance that might know does not respond, its error is raised.
+    """
     coordinator = shards.present(transaction.coordinator)
     failure = None
     try:

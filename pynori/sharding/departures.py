@@ -1,8 +1,12 @@
-"""Gives a new instance of a shard the departures of the one that it replaces.
+"""Copies departures to a new instance of a shard, from the instance that it replaces.
 
-A departure tells who follows a collection that an id was deleted there and then used in another one. The writer makes
-it when the new document replaces the old row, so an instance that gets only the new document has none. Without it, an
-ETL task or a watch that moves to that instance would miss the deletion.
+Suppose that a document is deleted, and its id is then used again in another collection. The new document replaces the
+tombstone, so a reader that follows only the old collection would never see the deletion. The writer therefore records a
+*departure*, which says that the id has left that collection.
+
+A new instance is filled by replication, which brings only the new document, so its writer records no departure. An ETL
+task or a watch that moves to that instance would miss the deletion. To prevent that, the new instance *adopts* the
+departures of the old one: `Departures` is the side that asks, and `serve` the side that responds.
 """
 
 from __future__ import annotations
@@ -33,7 +37,10 @@ class Departures:
         self._adopted: dict[str, int] = {}  # by the id of an instance, the etag up to which its departures are here
 
     async def adopt(self, source: Instance, buckets: Buckets) -> None:
-        """Add another instance's departures of some buckets. Those whose rows are missing wait for the next call."""
+        """Copy another instance's departures for the ids in some buckets.
+
+        A departure whose id has no row here yet is left out, and the next call asks for it again.
+        """
         (source_id, adopted), pages = await self._shards.network.send(source, "departures", (buckets, self._adopted))
         try:
             async for collection, departures in pages:
@@ -59,7 +66,11 @@ class Departures:
 
 
 def serve(database: Database, buckets: Buckets, adopted: Mapping[str, int]) -> Streamed:
-    """Return the instance's id and last etag, and pages with a collection and its further departures."""
+    """Respond to `Departures.adopt` with this instance's id and last etag, and a stream of pages of departures.
+
+    A page is a collection with a list of (etag, id). `adopted` says, by instance id, up to which etag the caller
+    already has them.
+    """
     pages = _pages(database, sharding.union([buckets]), adopted.get(database.id, 0))
     return Streamed((database.id, database.last_etag), pages)
 

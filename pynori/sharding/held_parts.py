@@ -1,7 +1,12 @@
-"""The parts of batches over several shards that an instance holds until it knows what becomes of them.
+"""The parts of batches over several shards that an instance holds until it learns whether to write or drop them.
 
-There are two kinds: those that it has prepared (`intents.py`), and copies of a sibling's (`standby.py`). Both lock
-their documents, are kept in notes, and are *in doubt* when nobody ends them soon.
+A *part* is the commands of such a batch for one shard. An instance holds two kinds, and this module has their common
+base class: *intents*, which it has prepared and is to write itself (`intents.py`), and *copies* of the parts that
+another instance of its shard is to write (`standby.py`).
+
+A held part locks its documents. To survive a restart it is stored in a *note*, a row that is not replicated. A part
+that is still held after DOUBT_S is *in doubt*: the instance then asks other instances what has become of its batch
+(`resolve_old`).
 """
 
 from __future__ import annotations
@@ -36,8 +41,8 @@ class Primary(msgspec.Struct, array_like=True, frozen=True):
     """The instance that is to write a part, as its standby knows it."""
 
     node: str
-    id: str  # of the instance, which gets a new one if it loses files
-    etag: int  # the part is not among its writes up to this one
+    id: str  # The primary's instance id, which changes if it loses its files.
+    etag: int  # The primary is known not to have written the part at or before this etag.
 
 
 class StoredPart(msgspec.Struct, array_like=True, frozen=True):
@@ -47,11 +52,12 @@ class StoredPart(msgspec.Struct, array_like=True, frozen=True):
     transaction: Transaction
     part: Part
     primary: Primary | None = None  # only a copy has one
-    is_committed: bool = False  # only a copy has to wait after it has learned that
+    is_committed: bool = False  # Set only in a copy, which may have to wait after it has learned of the commit.
     timestamp: int = 0  # of the batch. Only a copy has it, since an intent is stored before it is chosen.
 
     @property
     def awaited_node(self) -> str:
+        """The node that the part waits for: the coordinator's for an intent, and the primary's for a copy."""
         return self.transaction.coordinator.node if self.primary is None else self.primary.node
 
     def lock(self, batch: Batch) -> Lock:
@@ -66,13 +72,13 @@ class HeldPart:
         self.id = stored.transaction.id
         self.stored = stored
         self.lock = lock
-        self.has_note = False  # it may have one
+        self.has_note = False  # True as soon as a note may have been stored.
         self.since = asyncio.get_running_loop().time()
-        # When it was last known not to be written. None: an earlier run has left it.
+        # When the part was last known not to be written. None if it was loaded from a note after a restart.
         self.unwritten_at: float | None = self.since
-        self.turn = asyncio.Lock()  # held by whoever stores, applies or drops it
-        self.holds = ExitStack()  # on the contents of its attachments
-        self.failure = ""  # why it is still there
+        self.turn = asyncio.Lock()  # The part's turn: held by whoever stores, applies or drops it.
+        self.holds = ExitStack()  # Keeps the contents of its attachments from being deleted.
+        self.failure = ""  # Why the last attempt to resolve it has failed.
 
     def describe(self) -> str:
         """Return its first ids, for the log."""
@@ -101,7 +107,7 @@ class HeldParts(ABC):
 
     @with_our_errors
     def _load(self) -> None:
-        """Lock the documents of the parts that the last run has left."""
+        """Load the parts that were held when the database was last closed, and lock their documents again."""
         with closing(self._database.snapshot()) as snapshot:
             notes = snapshot.extensions(Kind.NOTE, self.notes_id)
         for note in notes:
@@ -128,7 +134,7 @@ class HeldParts(ABC):
         held.holds.close()
         self._locks.release(held.lock)
 
-    # ---- writes, for which the caller has the part's turn
+    # ---- writes, for which the caller holds the lock `HeldPart.turn`
 
     async def _note_batch(self, held: HeldPart) -> Batch:
         """Return the batch that stores a part's note."""
@@ -157,7 +163,10 @@ class HeldParts(ABC):
         return records_of(results[: len(part.commands)])
 
     async def _drop(self, held: HeldPart) -> None:
-        """Forget a part. Its locks go at once, because the writer takes later writes after the erasure."""
+        """Forget a part and erase its note.
+
+        The locks are released without waiting for the erasure, because the writer executes any later write after it.
+        """
         erased = self._database.submit_here(self._note(Batch(), held.id, b"")) if held.has_note else None
         self._remove(held)
         if erased is not None:
@@ -187,7 +196,8 @@ class HeldParts(ABC):
             try:
                 return await self._write(held, timestamp)
             except (BadRequest, Conflict, OperationFailed) as error:
-                # A write that passes the locks has changed a document. Holding them for ever would not help.
+                # A write that is exempt from the locks has changed a document. The part can never succeed, so keeping
+                # its documents locked would not help.
                 text = f"a committed part for {held.describe()} cannot be applied: {error}"
                 log.error("sharding", text, db=self._database.name)
                 await self._drop(held)
@@ -208,7 +218,10 @@ class HeldParts(ABC):
 
     @abstractmethod
     async def _resolve(self, held: HeldPart) -> None:
-        """End a part that is in doubt, unless its batch is still running. Raises why that is not possible now."""
+        """Write or drop a part that is in doubt, unless its batch is still running.
+
+        If that is not possible now, raise a PynoriError that gives the reason.
+        """
 
     def stuck(self) -> list[HeldPart]:
         """Return the parts that have waited long for a node."""
@@ -227,7 +240,10 @@ def problems_of(stuck: list[HeldPart]) -> list[Problem]:
 
 
 async def copy_contents(database: Database, shards: Shards, source: Instance, contents: list[Content]) -> None:
-    """Store those of some held contents that the database lacks. `source` has received them from the client."""
+    """Fetch the attachment contents that the database lacks from `source`, which has received them from the client.
+
+    The caller must hold the contents (`database.contents.held`), so that they are not deleted before they are used.
+    """
     missing = await database.contents.missing(contents) if contents else ()
     for content in missing:
         with closing(Uploads(database.contents, inline_bytes_max=0)) as uploads:

@@ -1,4 +1,10 @@
-"""Both ends of the calls that an import makes on other shards. `documents/foreign_rows.py` says what they are for."""
+"""Both ends of the calls that an import into a sharded database makes on other shards.
+
+An import runs on one instance, but its data belongs to all shards. Through `Imports`, it reads rows that other shards
+hold, counts their documents, fetches the contents of attachments, and sends *items* (revisions and versions in
+conflict) to the shards that own their ids. The `serve_` methods respond to those calls on the other shards.
+`documents/foreign_rows.py` defines the interface and says why an import needs it.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +33,7 @@ class Imports:
     def __init__(
         self, database: Database, own: Instance, shards: Shards, write_here: Callable[[Batch], Awaitable[object]]
     ) -> None:
-        """write_here: writes a batch of this shard's documents, or raises ShardMoved."""
+        """`write_here` must write a batch of this shard's documents, or raise ShardMoved."""
         self._database = database
         self._own = own
         self._shards = shards
@@ -36,6 +42,8 @@ class Imports:
     async def read_rows(
         self, id: str | None, read: str, arguments: Sequence[Any], options: Mapping[str, Any]
     ) -> list[ForeignRow]:
+        """Call the snapshot method named `read` on the shard that owns `id`, or on all shards if `id` is None."""
+
         def ask() -> Awaitable[list[Any]]:
             shard_map = self._shards.map
             asked = shard_map.all_shards() if id is None else [shard_map.shard_of(id)]
@@ -49,6 +57,7 @@ class Imports:
         return sum(await shards.retrying(lambda: shards.call_each(shards.map.all_shards(), "count documents")))
 
     async def copy_contents(self, contents: Sequence[Content]) -> None:
+        """Copy attachment contents to this instance from whichever shards have them."""
         await self._shards.retrying(partial(self._copy_from_any, contents))
 
     async def _copy_from_any(self, contents: Sequence[Content]) -> None:
@@ -82,6 +91,7 @@ class Imports:
             return read_rows(snapshot, read, arguments, options)
 
     async def serve_stored(self, named: list[list[Any]]) -> list[Content]:
+        """Return those of the named attachment contents that this instance has."""
         contents = {Content(*content) for content in named}
         return list(contents.difference(await self._database.contents.missing(contents)))
 
@@ -89,6 +99,7 @@ class Imports:
         return self._database.document_count()
 
     async def serve_items(self, sender: Sequence[str], items: list[bytes], named: list[list[Any]]) -> None:
+        """Store the items that an import has sent, after fetching the contents that they name from the sender."""
         contents = [Content(*content) for content in named]
         batch = Batch()
         batch.flags = Flag.INTERIM

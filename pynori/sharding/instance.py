@@ -1,8 +1,13 @@
-"""One instance of a shard among the others: it sends each write where it belongs, and reads from the other shards.
+"""Connects one instance of a shard to the other shards: it sends each write where it belongs, and reads from them.
 
-Any instance can thus serve a request for the whole database. `Database.submit` hands it the batches that cannot go
-straight to the writer, so batches, bulk inserts, imports and patches need no code of their own for shards. A write that
-meets a fence waits, and then goes to the shards that have replaced this one.
+Any instance can thus serve a request for the whole database. `Database.submit` hands `ShardInstance` the batches that
+cannot go straight to the writer, so batches, bulk inserts, imports and patches need no code of their own for shards. A
+batch for one other shard is forwarded. A batch for several is split into *parts*, one for each shard, and written by a
+two-phase commit (`commit.py`). The `serve_` methods respond to the calls of other shards.
+
+`ShardInstance` also decides whether the instance may serve at all (`admit`). One reason why it may not is a *fence*:
+just before a resharding replaces a shard, the shard holds requests back, so that its successors can get its last
+writes. A write that meets a fence waits, and then goes to the shards that have replaced this one.
 """
 
 from __future__ import annotations
@@ -52,10 +57,11 @@ from pynori.sharding.succession import Succession
 
 Result = TypeVar("Result")
 
-# A fence that the cluster has not ended by then ends by itself, so that a shard does not need the majority to serve.
-# That of a shard with one copy does not, because its successors may be serving.
+# An instance lifts a fence by itself after this long, so that a shard can serve without the cluster's majority. A shard
+# with one copy never does, because its successors may already be serving.
 FENCE_S_MAX: Final = 10.0
-FETCH_SIZE_BYTES: Final = 8 * limits.MIB  # after so many, the result of a fetch ends and the caller asks for the rest
+# The result of a fetch ends once it exceeds this size, and the caller then asks for the rest.
+FETCH_SIZE_BYTES: Final = 8 * limits.MIB
 FETCH_IDS_MAX: Final = 1_024
 READERS_MAX: Final = 4
 CLOSE_S_MAX: Final = 5.0  # for which the running batches may finish when the database closes
@@ -91,10 +97,12 @@ class ShardInstance:
         self.copies = Copies(database, self._own, shards)
         self.coordinator = Coordinator(database, self._own, self._locks, shards, rand, self._admit_part)
         self.imports = Imports(database, self._own, shards, lambda batch: self._write_here(batch, False))
-        self.cut_count = 0  # of the cuts for which it takes no parts of batches over several shards
+        # The number of cuts (`cuts.py`) in progress. During one, the instance takes no part of a batch over several
+        # shards.
+        self.cut_count = 0
         self._buckets = bitmap(shard.buckets) if shard.buckets else None  # of the ids that are read and written here
         self._fence: int | None = None  # the raft index of the last fence
-        self._is_fenced = False  # while that holds
+        self._is_fenced = False  # Whether that fence is still in force.
         self._fence_timer: asyncio.TimerHandle | None = None
         self._work: set[asyncio.Task[Any]] = set()
         self._served_write_count = 0  # of the parts that other shards have sent, and that are not written yet
@@ -104,7 +112,7 @@ class ShardInstance:
     # ---- the state of the group
 
     def follow(self, shard: Shard, since: int) -> None:
-        """Take the group's present state, which it has had since a raft index."""
+        """Adopt the shard's present state, and raise or lift the fence. `since` is the raft index of that state."""
         self.shard = shard
         self._succession.follow(shard)
         self.catch_up.follow(shard)
@@ -121,7 +129,10 @@ class ShardInstance:
                 self._fence_timer = self._loop.call_later(FENCE_S_MAX, self._lift_fence)
 
     def end_sharding(self) -> None:
-        """The conversion of this database was cancelled, so the writes that wait belong here."""
+        """Stop routing writes, because the conversion of this database to shards was cancelled.
+
+        The writes that wait at the fence are then written here.
+        """
         self._is_sharded = False
         self._lift_fence()
 
@@ -133,7 +144,9 @@ class ShardInstance:
 
     @property
     def fence(self) -> int | None:
-        """The raft index of the fence behind which no document can change any more, if there is one."""
+        """The raft index of the present fence, once no document of this instance can change any more. Otherwise
+        None.
+        """
         has_parts = self.intents or self.coordinator.own_part_count or self.copies
         is_quiet = self._is_fenced and not has_parts
         return self._fence if is_quiet and not self._succession.awaited else None
@@ -212,7 +225,7 @@ class ShardInstance:
         self._readers.shutdown(wait=False)
 
     def _uninterrupted(self, work: Coroutine[Any, Any, Result]) -> asyncio.Future[Result]:
-        """Do work to its end, even if its caller is cancelled."""
+        """Run `work` as a task that goes on to its end, even if the caller is cancelled."""
         if self._is_closed:
             work.close()
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
@@ -224,11 +237,12 @@ class ShardInstance:
     def _end_work(self, task: asyncio.Task[Any]) -> None:
         self._work.discard(task)
         if not task.cancelled():
-            task.exception()  # its caller gets it, or has gone
+            task.exception()  # Mark the error as retrieved. The caller gets it, unless it was cancelled.
 
     # ---- writes
 
     def lets_pass(self, batch: Batch, is_accepted: bool) -> bool:
+        """Return whether a batch may go straight to the writer, because it needs no routing and meets no lock."""
         buckets = self._buckets if not self._is_fenced and not self.is_leaving else None
         if not stays_within(batch, buckets) or has_many_new_ids(batch):
             return False
@@ -245,7 +259,9 @@ class ShardInstance:
         return await self.shards.retrying(partial(self._route, batch, is_accepted))
 
     async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
-        # A batch that replication or the cluster has brought only waits for locks.
+        """Write a batch here, on one other shard, or on several, depending on the shards that own its ids."""
+        # A batch from replication or from the cluster is never routed, and only has to wait for locks. Such a batch is
+        # the only kind that stays within no buckets at all (None).
         if stays_within(batch, None) or not self._is_sharded:
             await self.wait_for_locks(batch, is_accepted)
             return await self._database.submit_here(batch, is_accepted)
@@ -326,6 +342,9 @@ class ShardInstance:
             self._served_write_count -= 1
 
     async def serve_prepare(self, sent_transaction: Any, sent_part: Any, wait_s: float) -> Sequence[str | int]:
+        """Lock and store a part as a participant. Return this instance's id and vector, and a timestamp if one is
+        wanted.
+        """
         part = msgspec.convert(sent_part, Part)
         batch = await _batch_of(part)
         stored = StoredPart(FORMAT_VERSION, msgspec.convert(sent_transaction, Transaction), part)
@@ -354,6 +373,7 @@ class ShardInstance:
         return self._uninterrupted(self.copies.drop(id) if id in self.copies else self.intents.drop(id))
 
     def serve_decision(self, id: bytes, coordinator_id: str) -> Outcome:
+        """Tell a participant what has become of a transaction that this instance has coordinated."""
         decision = self.coordinator.decision(id)
         if decision is not Outcome.ABORTED:
             return decision
@@ -363,7 +383,9 @@ class ShardInstance:
         return Outcome.ABORTED if coordinator_id == self._database.id else Outcome.UNKNOWN
 
     def serve_part_state(self, id: bytes) -> PartState:
-        vector = self._database.change_vector  # first, so that it counts no write that has a receipt which is not found
+        # Read the vector before the receipt. Otherwise it could count a part that was written after the receipt was
+        # looked for.
+        vector = self._database.change_vector
         if (timestamp := receipt_timestamp(self._database, id)) is not None:
             return PartState(Outcome.APPLIED, *Progress.of(self._database), timestamp)
         if id in self.intents or self.coordinator.decision(id) is Outcome.PENDING:
@@ -419,7 +441,8 @@ class ShardInstance:
 async def fetched_in_order(shards: Shards, ids: Sequence[str], has_json: bool = True) -> AsyncGenerator[Fetched, None]:
     """Yield the document of each id from the shard that holds it. Raises ShardUnavailable.
 
-    All shards are asked at once, for a bounded number of ids. Of large documents, a shard gives only the first.
+    All shards are asked at once, for a bounded number of ids. If the documents are large, a shard returns only the
+    first few, and is asked again for the rest.
     """
     for start in range(0, len(ids), FETCH_IDS_MAX):
         wanted = ids[start : start + FETCH_IDS_MAX]
@@ -433,7 +456,11 @@ async def fetched_in_order(shards: Shards, ids: Sequence[str], has_json: bool = 
 async def _fetch_from(
     shards: Shards, ids: Sequence[str], first: int, documents: dict[int, Fetched], has_json: bool
 ) -> None:
-    """Add documents from the position `first` on. Of the other shards, only those with none waiting are asked."""
+    """Fetch documents for `ids[first:]`, and add them to `documents` under their positions.
+
+    The shard of `ids[first]` is always asked. Another shard is asked only if `documents` has none of its results left,
+    which bounds the memory.
+    """
     shard_map = shards.map
     owners = {position: shard_map.shard_of(ids[position]) for position in range(first, len(ids))}
     waiting = {owners[position].number for position in documents} - {owners[first].number}

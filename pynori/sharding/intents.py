@@ -1,8 +1,12 @@
 """The participant's side of a batch over several shards: it prepares a part, and later applies or drops it.
 
-A prepared part is an *intent*. Its documents are locked, a trial has shown that the writer accepts it, and it is stored
-in a note, so it can be applied whatever happens next. For an intent that its coordinator does not end soon, the
-participant asks for the decision. DESIGN.md has the reasons, and PROTOCOL.md the calls and the notes.
+A *part* is the commands of the batch for one shard, and a prepared part is an *intent*. To prepare a part, the
+participant locks its documents, has the writer execute it and roll it back as a trial, and stores it in a note, which
+is a row that is not replicated. The part can then be applied whatever happens next, even after a restart.
+
+The coordinator (`commit.py`) normally ends an intent by telling the participant to apply or drop it. If it does not do
+so soon, the participant asks for the decision (`decisions.py`). DESIGN.md has the reasons, and PROTOCOL.md the calls
+and the notes.
 """
 
 from __future__ import annotations
@@ -22,7 +26,7 @@ from pynori.sharding.decisions import Outcome, find_decision
 from pynori.sharding.held_parts import HeldPart, HeldParts, StoredPart, copy_contents
 from pynori.sharding.shards import Instance, Shards
 
-RESULTS_KEPT: Final = 256  # of the late results of one node
+RESULTS_KEPT: Final = 256  # The number of entries that a node keeps in its `LateResults`.
 
 # The results of intents that were applied before their coordinators asked, by the ids of the group and the transaction.
 # They belong to the node, because an instance may be opened again while its coordinator waits.
@@ -39,7 +43,10 @@ class Intents(HeldParts):
         self._results = results
 
     async def prepare(self, stored: StoredPart, batch: Batch, lock: Lock) -> None:
-        """Make an intent of a part, which `batch` has too. Raises PartLocked, or why the writer refuses the part."""
+        """Turn a part into an intent. `batch` has the part's commands, and `lock` covers its documents.
+
+        Raises PartLocked if one of them is locked, or the error with which the writer refuses the part.
+        """
         if self._locks.blocker_of(lock) is not None:
             raise PartLocked("another batch over several shards has locked a document")
         intent = self._add(stored, lock)
@@ -49,14 +56,17 @@ class Intents(HeldParts):
                 await copy_contents(self._database, self._shards, coordinator, stored.part.contents())
                 await self._try_and_store(intent, batch)
             except PynoriError as error:
-                with suppress(PynoriError):  # it then stays, until it learns that it was aborted
+                with suppress(PynoriError):  # If this fails, the intent stays until it is found to be aborted.
                     await self._drop(intent)
                 if isinstance(error, Unavailable):  # the coordinator must not try another instance under this id
                     raise ShardMoved(error.message) from error
                 raise
 
     async def _try_and_store(self, intent: HeldPart, trial: Batch) -> None:
-        """Have the writer execute a part and roll it back, and store the intent. The two share one commit."""
+        """Have the writer execute a part and roll it back, and store the intent. The two share one commit.
+
+        The `sleep(0)` lets the task of the trial start, so that the trial is submitted before the note.
+        """
         note = await self._note_batch(intent)
         tried = asyncio.ensure_future(try_batch(self._database, trial))
         await asyncio.sleep(0)
@@ -66,7 +76,10 @@ class Intents(HeldParts):
             await tried
 
     async def apply(self, id: bytes, timestamp: int) -> list[bytes] | None:
-        """Write an intent whose batch is committed, and return its results. None: it was written long ago."""
+        """Write an intent whose batch is committed, and return the records of its results.
+
+        If it has already been written, return the results that were kept, or None if they are no longer known.
+        """
         if (intent := self._held.get(id)) is not None:
             async with intent.turn:
                 if id in self._held:

@@ -1,4 +1,9 @@
-"""Splits a batch into one part for each shard, joins the parts' results, and describes a part for another node."""
+"""Splits a batch into one part for each shard, and joins the results of the parts.
+
+A *part* is the commands of a batch that belong to one shard. The engine's `command_buckets` gives the bucket of each
+command, and the shard map gives the shard that owns the bucket. `Split` records which positions of the batch go to
+which shard. `Part` holds those commands in the form in which they are sent to another node.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +30,11 @@ from pynori.documents.series import commands as series_commands
 from pynori.errors import with_our_errors
 from pynori.runtime.system.rand import Rand
 
-LOCAL, ANY_SHARD, ALL_SHARDS = -1, -2, -3  # what `command_buckets` gives in the place of a bucket
-# Up to so many new documents without an id join the other documents of their batch, which may save the two phases.
-# More of them go to a random shard, or a bulk insert would put all of its documents into one.
+# What `command_buckets` gives for a command without a bucket. A LOCAL command stays on this instance, ANY_SHARD is a
+# new document whose id has yet to be generated, and ALL_SHARDS is a command such as a deletion by prefix.
+LOCAL, ANY_SHARD, ALL_SHARDS = -1, -2, -3
+# Up to this many new documents without an id go to the shard of another document of their batch, which may save a
+# two-phase commit. More of them go to a random shard, or a bulk insert would put all of its documents into one.
 JOINING_IDS_MAX: Final = 64
 _EXTEND: Final = 9  # the kind of an exported command that changes an extension
 _ORDER_SIZE: Final = 2  # the bytes before the payload in the body of such a command
@@ -37,7 +44,7 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
     """The commands of a batch for one shard. PROTOCOL.md has their form."""
 
     commands: list[Any]
-    grows: bool  # it is refused while the disk is full
+    grows: bool  # Whether the commands need disk space, and are therefore refused while the disk is full.
 
     @classmethod
     @with_our_errors
@@ -52,7 +59,10 @@ class Part(msgspec.Struct, array_like=True, frozen=True):
 
     @with_our_errors
     def batch(self, may_be_refused: bool = True) -> Batch:
-        """Return a new batch of these commands. Unless `may_be_refused`, a size limit or a full disk lets it pass."""
+        """Return a new batch of these commands.
+
+        If `may_be_refused` is false, the batch is written even if the disk is full or a size limit is reached.
+        """
         return import_commands(self.commands, self.grows and may_be_refused)
 
     @property
@@ -88,7 +98,7 @@ class Split:
     __slots__ = ("count", "foreign", "has_own_documents", "own")
 
     def __init__(self, batch: Batch, shard_map: ShardMap, own_group_id: str, rand: Rand) -> None:
-        """Raises ShardUnavailable if a lost shard is needed."""
+        """Assign each command to its shard. Raises ShardUnavailable if one belongs to a shard that is lost."""
         buckets = command_buckets(batch)
         self.count = len(buckets)
         self.own: list[int] = []

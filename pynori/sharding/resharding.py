@@ -1,8 +1,14 @@
 """Drives a resharding from its copy to its switch. The cluster's leader does this, and any later leader takes over.
 
-The instances do the copying by themselves, as their records say (`server/parts/sharding/feeds.py`). This watches them,
-and fences the sources when the targets are nearly current. If the targets then catch up in time, it switches the map.
-Otherwise it lifts the fence, and tries again later.
+A resharding replaces some shards, the *sources*, by new ones, the *targets*. Each source copies its documents to the
+targets over replication links that are called *feeds*. The instances do that by themselves, as their records say
+(`server/parts/sharding/feeds.py`). This module polls them for a `Report`, and takes the remaining steps:
+
+1. It waits until the targets and their indexes are nearly current (`check_nearly_current`).
+2. It *fences* the sources: they hold requests back, so that their documents stop changing.
+3. When the targets have the last writes, it *switches* the shard map to them with one command of the cluster.
+
+If the targets do not catch up within FENCE_S, it lifts the fence, and tries again later.
 """
 
 from __future__ import annotations
@@ -21,15 +27,16 @@ from pynori.runtime.reporting import log
 from pynori.runtime.time.backoff import Backoff
 from pynori.sharding.shards import Instance, Shards, together
 
-FENCE_S: Final = 2.0  # for which requests may be held back
-LOOK_S: Final = 0.2  # between two looks at the copy
+FENCE_S: Final = 2.0  # The targets have this long to catch up behind a fence.
+LOOK_S: Final = 0.2  # The pause between two checks of the copy's progress.
 FENCE_LOOK_S: Final = 0.005
-MEMBERS_WAIT_S: Final = 0.5  # by which the members of a target may lag before a fence
+MEMBERS_WAIT_S: Final = 0.5  # Before a fence, the members of a target must get level within this time.
 INDEX_WAIT_S: Final = 1.0  # within which the targets' indexes must catch up, before a fence is tried
-PAUSE_RESPONSE_S_MAX: Final = 2.0  # for which an instance is asked whether its copy is paused
-RETRY_MS_MAX: Final = 60_000  # between two fences
-NEARLY_CURRENT_ETAGS: Final = 2_000  # that a link may be behind when the fence begins
-VECTOR_ENTRIES_MAX: Final = 200  # that a target inherits; the rest of the engine's 255 are for its own instances
+PAUSE_RESPONSE_S_MAX: Final = 2.0  # An instance has this long to say whether its copy is paused.
+RETRY_MS_MAX: Final = 60_000  # The longest pause between two fences.
+NEARLY_CURRENT_ETAGS: Final = 2_000  # A feed may be this many etags behind when the fence begins.
+# A target inherits at most this many change vector entries. The rest of the engine's 255 are for its own instances.
+VECTOR_ENTRIES_MAX: Final = 200
 
 # Proposes a command of `cluster/commands/sharding.py` with its fields, and returns its raft index and result.
 Propose = Callable[..., Awaitable[tuple[int, Any]]]
@@ -125,7 +132,10 @@ async def _check_indexes(shards: Shards, target: Shard, failed_before: Collectio
 
 
 async def _check_copies(shards: Shards, shard_map: ShardMap) -> None:
-    """Raise CannotFinish if a standby in any source has to write a part, and NotReady if one may have to."""
+    """Check the standbys of the sources (`standby.py`), which may hold a part of a batch that no target has.
+
+    Raises CannotFinish if one of them has to write such a part, and NotReady if one may have to.
+    """
 
     async def ask(source: Shard, node: str) -> tuple[Shard, Report] | NotReady:
         try:
@@ -173,6 +183,7 @@ def _has_writes_of(receiver: Report, sender: Report) -> bool:
 
 
 def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: int) -> None:
+    """Raise NotReady if a feed from this source is more than `slack_etags` behind. A failing feed gets no slack."""
     for target in targets_of(shard_map, source):
         name = feed_name(target, target.members[0])
         failure = report.feed_failures.get(name)
@@ -183,7 +194,10 @@ def _check_fed(shard_map: ShardMap, source: Shard, report: Report, slack_etags: 
 
 
 async def _catch_up(shards: Shards, target: Shard, vector: str, wait_s: float) -> None:
-    """Have a target count a change vector as received, and wait for its indexes."""
+    """Have a target's first Member count a change vector as received, and wait up to `wait_s` for its indexes.
+
+    With an empty vector, this only waits for the indexes.
+    """
     try:
         await shards.network.send(Instance.of(target, target.members[0]), "take over", (vector, wait_s))
     except WrongShard as error:
@@ -193,7 +207,10 @@ async def _catch_up(shards: Shards, target: Shard, vector: str, wait_s: float) -
 
 
 async def _pass_vector(shards: Shards, target: Shard, vector: str) -> None:
-    """Have all instances of a target count a vector. A task that starts on one that lacks it would repeat its work."""
+    """Have all instances of a target count the versions in a change vector as received.
+
+    A task that started on an instance without the vector would repeat its work.
+    """
     others = (Instance.of(target, node) for node in target.members[1:])
     adoptions = (shards.network.send(instance, "adopt vector", (vector,)) for instance in others)
     await together([_catch_up(shards, target, vector, FENCE_S), *adoptions])
@@ -207,7 +224,7 @@ class Resharding:
         self._id = id
         self._propose = propose
         self._now = now
-        self._checked_nodes: set[str] = set()  # whose unsharded instance has no documents that an index wrote
+        self._checked_nodes: set[str] = set()  # The nodes that have passed `_check_original`.
         self._last_failure = ""
 
     def _map(self) -> ShardMap | None:
@@ -242,7 +259,10 @@ class Resharding:
         self._last_failure = reason
 
     async def _step(self, shard_map: ShardMap) -> bool:
-        """Take the next step. Return whether that was a fence."""
+        """Check the copy, and fence and switch if it is nearly current. Raises NotReady if it is not.
+
+        Return whether the caller should back off before the next step, which it does after a fence or a cancellation.
+        """
         try:
             _check_whole(shard_map)
             if any(source.state is State.FENCED for source in shard_map.sources):  # by an attempt that was cut short
@@ -250,7 +270,7 @@ class Resharding:
                 return False
             await self._check_original(shard_map)
             await check_nearly_current(self._shards, shard_map)
-            # Behind the fence, few departures are then left.
+            # Copy the departures (`departures.py`) now, so that few are left to copy while requests are held back.
             await together(_pass_departures(self._shards, shard_map, target) for target in shard_map.targets)
             await self._fence_and_switch()
         except CannotFinish as error:
@@ -259,7 +279,10 @@ class Resharding:
         return True
 
     async def _check_original(self, shard_map: ShardMap) -> None:
-        """Raise CannotFinish if a database that is being converted has documents that no link carries."""
+        """Raise CannotFinish if an unsharded database that is being converted has documents that an index wrote.
+
+        No replication link carries those, so the shards would lack them.
+        """
         for source in shard_map.sources:
             if source.number != ORIGINAL:
                 continue
@@ -313,15 +336,17 @@ class Resharding:
 
 
 def _check_whole(shard_map: ShardMap) -> None:
+    """Raise CannotFinish if a source or a target of the resharding no longer exists."""
     resharding = shard_map.resharding or {}
     if (len(shard_map.sources), len(shard_map.targets)) != (len(resharding["Sources"]), len(resharding["Targets"])):
         raise CannotFinish("one of its shards was lost with its last node")
 
 
 def inherited_vector(shard_map: ShardMap, target: Shard, reports: Mapping[int, Sequence[Report]]) -> str:
-    """Return a change vector that counts only versions that a target has, as far as they are in its buckets.
+    """Return the change vector that a target takes over from its sources at the switch.
 
-    `reports` has those of each source's instances, the feeder's first.
+    Of the versions in the target's buckets, the vector counts only those that the target has. `reports` has the reports
+    of each source's instances by the source's number, beginning with the instance that feeds the targets.
     """
     sources = shard_map.shards_with(target.buckets)
     vectors = [reports[source.number][0].vector for source in sources]

@@ -1,7 +1,11 @@
 """Calls the shards of one database: chooses an instance, fails over to the next, and waits while a shard moves.
 
-Every node prefers the same instance of a shard, its first Member that can be reached. A client therefore reads its own
-writes through any node, as it does in an unsharded database while it stays with one node.
+The *Members* of a shard are its up-to-date instances, in a fixed order. Every node prefers the first one that it can
+reach. A client therefore reads its own writes through any node, as it does in an unsharded database while it stays with
+one node.
+
+The *map* says which shard owns which buckets, and on which nodes it is. `ShardMoved` means that a call was not carried
+out and may succeed with a newer map, and `Shards.retrying` repeats work that raises it.
 """
 
 from __future__ import annotations
@@ -49,14 +53,14 @@ class Instance(NamedTuple):
 
 
 class Network(Protocol):
-    """What the orchestrator needs of its node. A server has `server/sharding/network.py`, and a simulation its own."""
+    """What `Shards` needs of its node. A server uses `server/sharding/network.py`, and a simulation has its own."""
 
     @property
     def node_tag(self) -> str: ...
 
     @property
     def connection_count(self) -> int:
-        """A number that changes before another node takes this one to be reachable again."""
+        """A counter of connections. It changes before any other node regards this one as reachable again."""
 
     def map_of(self, database: str) -> ShardMap:
         """Return the present map of a database. Raises ShardMoved if it is not sharded, or DatabaseDoesNotExist."""
@@ -102,7 +106,10 @@ class Shards:
         return members[0] if len(members) == 1 else next(filter(self.network.is_reachable, members), members[0])
 
     def present(self, instance: Instance) -> Instance:
-        """Return an instance that a note names. A database that is created over kept files gives it a new group."""
+        """Return an instance that was stored in a note, with the id that its group has now.
+
+        The id changes when a database is deleted and then created again over the files that were kept.
+        """
         group = self.map.group(instance.name)
         return instance if group is None else Instance.of(group, instance.node)
 
@@ -170,7 +177,8 @@ async def together(calls: Iterable[Awaitable[Result]]) -> list[Result]:
         return [await call for call in pending]
     futures = [asyncio.ensure_future(call) for call in pending]
     results = asyncio.gather(*futures)
-    results.add_done_callback(asyncio.Future.exception)  # or a failure after a cancellation would be logged
+    # Retrieve the exception, or asyncio would log a failure that comes after a cancellation.
+    results.add_done_callback(asyncio.Future.exception)
     try:
         # `await results` would raise a failure in the place of the caller's cancellation if both came at once.
         await asyncio.wait([results])
@@ -178,6 +186,7 @@ async def together(calls: Iterable[Awaitable[Result]]) -> list[Result]:
     except BaseException:
         for future in futures:
             future.cancel()
-        # The caller may close a stream that one of them is reading, which fails until that has stopped.
+        # Wait for the cancelled calls to end. The caller may close a stream that one of them is reading, and closing
+        # fails while it is being read.
         await asyncio.wait(futures, timeout=CANCEL_S_MAX)
         raise

@@ -1,4 +1,13 @@
-"""A later Member's side of serving in place of an earlier one, and of giving way when that returns (`catch_up.py`)."""
+"""The state of an instance that serves a shard in place of an earlier Member, and gives way when that one returns.
+
+The *Members* of a shard are its up-to-date instances, and all nodes send requests to the first one that they can reach.
+If that one fails, the next *stands in* for it.
+
+A Member that returns fetches the writes that it has missed, in calls that are named *steps* (`catch_up.py`). With each
+step it says whether it *defers*, that is, whether the stand-in should go on serving. If it does not, the stand-in
+*gives way*: it refuses requests for a short time, because the nodes notice the return at different times, and the two
+instances should not both take writes.
+"""
 
 from __future__ import annotations
 
@@ -16,10 +25,10 @@ RETURN_S: Final = limits.PEER_RETRY_MS_MAX / 1_000 + 0.5  # all nodes notice wit
 
 
 class StandIn:
-    """What an instance knows of the Members before it. Belongs to its event loop, whose times it keeps."""
+    """What an instance knows of the Members before it. Belongs to its event loop, and uses that loop's clock."""
 
     def __init__(self, next_step_s_max: float) -> None:
-        """next_step_s_max: the longest time from one step of a Member that catches up to its next."""
+        """`next_step_s_max` is the longest time between two steps of a Member that is catching up."""
         self._next_step_s_max = next_step_s_max
         self._loop = asyncio.get_running_loop()
         self._deferring_until: dict[str, float] = {}  # by the node of an earlier Member
@@ -28,7 +37,10 @@ class StandIn:
         self._gives_way_until = -math.inf
 
     def note_request(self, reachable_nodes: list[str]) -> bool:
-        """Take the earlier Members that can be reached, and return whether the request is due to a new failure."""
+        """Record a request, and return whether it is the first since a new failure of an earlier Member.
+
+        `reachable_nodes` has the earlier Members that can be reached now.
+        """
         now = self._loop.time()
         is_new = reachable_nodes != self._reachable_nodes or now - self._asked_at > IDLE_S
         self._reachable_nodes = reachable_nodes
@@ -47,7 +59,11 @@ class StandIn:
 
     @contextmanager
     def step_of(self, node: str, defers: bool) -> Iterator[None]:
-        """Cover a step of an earlier Member. Unless that defers, the nodes that still come here have to wait for it."""
+        """Enclose the serving of one catch-up step for the earlier Member on `node`.
+
+        If that Member does not defer and this instance has served recently, this instance gives way during the step and
+        for RETURN_S after it. The nodes that still send requests here then have to wait, and go to that Member.
+        """
         now = self._loop.time()
         gives_way = not defers and now - self._asked_at < SERVING_S
         self._deferring_until[node] = now + self._next_step_s_max if defers else -math.inf

@@ -1,11 +1,17 @@
-"""Keeps a batch over several shards whole when a node is lost for good.
+"""Keeps a batch over several shards atomic when a node is lost for good.
 
-Before the decision, a second instance of each shard, its *standby*, gets a copy of the shard's part. The instance that
-is to write the part is its *primary*. Usually replication soon brings the written part, and the copy is dropped. If the
-primary is lost first, the standby writes the copy. It takes a copy only when it has all that the primary had written,
-and lets no client change those documents, so that the part still fits them.
+Each shard writes its own *part* of such a batch, on an instance that is called the part's *primary*. Replication is
+asynchronous, so a lost primary could take its part with it while the other parts stay. To prevent that, the coordinator
+gives a *copy* of each part to a second instance of its shard, the *standby*, before it decides to commit.
 
-A copy stays in memory until it is in doubt, which saves a sync for each batch.
+Usually replication soon brings the written part with its *receipt* (`decisions.py`), and the standby drops the copy. If
+the primary is lost first, the standby writes the copy. The part must then still fit the documents, so a standby takes a
+copy only when it has all earlier writes of the primary, and lets no client change those documents meanwhile.
+
+A copy is kept only in memory at first, which saves a sync for each batch. It is stored in a note when it is *in doubt*,
+which means that it has not been dropped soon (`held_parts.py`).
+
+`Standbys` is the coordinator's side, and `Copies` is the standby's.
 """
 
 from __future__ import annotations
@@ -30,11 +36,13 @@ from pynori.sharding.held_parts import DOUBT_S, HeldPart, HeldParts, Primary, St
 from pynori.sharding.parts import Part
 from pynori.sharding.shards import Instance, Shards
 
-# For which a batch waits for a standby, and for each byte of its part. It then goes on with one copy.
+# A batch waits for a standby for this long, plus a time for each byte of the part. It then goes on without the standby.
 WAIT_S: Final = 2.0
 WAIT_S_PER_BYTE: Final = 1 / (10 * MIB)
-YOUNG_S: Final = 30.0  # enough to notice that a primary is silent, and too short for its receipt to get lost
-PAUSE_S: Final = 10.0  # for which an instance that was too slow is not asked again
+# For this long after a part was known to be unwritten, a missing receipt proves that the part is missing. That is long
+# enough to notice that a primary is silent, and too short for the receipt to get lost.
+YOUNG_S: Final = 30.0
+PAUSE_S: Final = 10.0  # A standby that was too slow gets no copies for this long.
 
 
 class Progress(NamedTuple):
@@ -63,7 +71,7 @@ class PreparedPart(NamedTuple):
 
 
 class Standbys:
-    """The coordinator's side. Belongs to its event loop."""
+    """Chooses the standbys for a coordinator, and sends them their copies. Belongs to its event loop."""
 
     def __init__(self, shards: Shards) -> None:
         self._shards = shards
@@ -78,9 +86,10 @@ class Standbys:
         return next((instance for instance in instances if instance not in self._paused_until), None)
 
     async def send(self, transaction: Transaction, timestamp: int, prepared: PreparedPart, standby: Instance) -> None:
-        """Try to give a copy of a part to a standby. No other may get one, since this one may have it after a failure.
+        """Try to give a copy of a part to a standby. If that fails, the batch goes on without one.
 
-        Raises ShardMoved if the primary has failed, which is a common reason why its standby lags behind.
+        No other instance may get the copy instead, because this one may have it although the call has failed. Raises
+        ShardMoved if the primary has failed, which is a common reason why its standby lags behind.
         """
         progress = prepared.progress
         primary = Primary(prepared.node, progress.id, _etag_in(progress.vector, progress.id))
@@ -111,8 +120,8 @@ class Standbys:
 class Copies(HeldParts):
     """The copies that one instance holds as a standby. Belongs to its event loop.
 
-    Their locks are apart from those of intents, because replication has to pass them. A copy may take over the lock of
-    an earlier one: the primary has ended that part, or it could not have prepared this one.
+    Their locks are separate from those of intents, because they must stop clients but not replication. A copy may take
+    over the lock of an earlier copy: the primary has ended that earlier part, or it could not have prepared this one.
     """
 
     notes_id = "sharding/copies"
@@ -139,7 +148,7 @@ class Copies(HeldParts):
     # ---- the life of a copy
 
     async def take(self, stored: StoredPart, batch: Batch) -> None:
-        """Keep a copy of a part, which `batch` has too, as soon as the primary's earlier writes are here."""
+        """Wait until the primary's earlier writes are here, and then keep the copy. `batch` has the part's commands."""
         assert stored.primary is not None
         contents = stored.part.contents()
         with self._database.contents.held(contents):
@@ -181,6 +190,9 @@ class Copies(HeldParts):
         return not self._blocked.isdisjoint(self._held)
 
     async def _resolve(self, copy: HeldPart) -> None:
+        """Ask the primary about a copy that is in doubt, and then keep the copy, drop it, or go on without the
+        primary.
+        """
         primary = _primary_of(copy)
         instance = self._own._replace(node=primary.node)
         asked_at = self._loop.time()
@@ -198,7 +210,11 @@ class Copies(HeldParts):
             await self._drop_when_replicated(copy, state)
 
     async def _drop_when_replicated(self, copy: HeldPart, state: PartState) -> None:
-        """The primary has ended the part. Its receipt may never come: it expires, and travels only with a change."""
+        """Drop the copy of a part that the primary has ended, once replication has brought the primary's writes.
+
+        This waits for the change vector, because the receipt may never come: it expires, and travels only with a
+        change.
+        """
         try:
             async with asyncio.timeout(DOUBT_S):
                 for id in sorted({_primary_of(copy).id, state.instance_id}):
@@ -209,7 +225,11 @@ class Copies(HeldParts):
         await self.drop(copy.id)
 
     async def _resolve_alone(self, copy: HeldPart, failure: PynoriError | None) -> None:
-        """Go on without the primary. failure: why it does not respond, or None if it is lost for good."""
+        """Resolve a copy without its primary. `failure` is why that does not respond, or None if it is lost for good.
+
+        The copy is written only if the batch was committed, the primary is lost for good, and all other instances have
+        responded without having the part.
+        """
         await self._store(copy)
         group = self._shards.map.group(self._own.name)
         if group is None or not group.is_current:  # a resharding switches only when all parts are written
@@ -228,10 +248,11 @@ class Copies(HeldParts):
             await self._write_late(copy, copy.stored.timestamp)
 
     async def _drop_if_arrived(self, copy: HeldPart, states: list[PartState]) -> None:
-        """Drop a copy if the primary may have sent the part to one of the instances that have responded.
+        """Drop a copy if the primary may have replicated the part to one of the instances that have reported `states`.
 
-        That none has its receipt rules this out only soon after the part was known to be unwritten, since receipts
-        expire and are not passed on. Later, the part is missing unless more of the primary's writes have arrived.
+        A receipt on one of them proves that it has. Having no receipt proves the opposite only within YOUNG_S after the
+        part was known to be unwritten, since receipts expire and are not passed on. During that time, the note records
+        how many of the primary's writes the instances have. If more turn up later, they probably include the part.
         """
         primary = _primary_of(copy)
         received = max((_etag_in(state.vector, primary.id) for state in states), default=0)
@@ -256,7 +277,10 @@ class Copies(HeldParts):
             await self._store(copy, is_committed=True)  # the receipts that prove it will expire
 
     def _require_no_targets(self, copy: HeldPart, group: Shard) -> None:
-        """Raise while a resharding has a target to which the lost primary may have fed the part, without a receipt."""
+        """Raise ShardUnavailable while a resharding is copying this shard.
+
+        The lost primary may have sent the part to a target, and nobody can tell, because targets get no receipts.
+        """
         if self._shards.map.targets_with(group.buckets):
             self._blocked.add(copy.id)
             raise ShardUnavailable("the resharding has to be cancelled first")

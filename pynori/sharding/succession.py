@@ -1,8 +1,12 @@
-"""Hands a shard's requests from one instance to the next without a moment in which both take writes.
+"""Hands a shard's requests from one instance to the next in such a way that the two never take writes at once.
 
-When the first Member of a shard moves away, nodes learn of that at different times, and its last writes may still be on
-their way. So the other instances hold requests back until they have those. If it does not respond, they serve at once,
-as after any failure. Only a shard with one copy goes on waiting, because it must never have conflicts.
+All nodes send a shard's requests to its first *Member*, the first of its up-to-date instances. When that Member moves
+to another node, the old instance is *retired*. Nodes learn of this at different times, and the last writes of the old
+instance may still be on their way. So the other instances hold requests back until they have those writes. They then
+also copy its departures (`departures.py`).
+
+If the old instance does not respond, the others serve at once, as after any failure. Only a shard with one copy goes on
+waiting, because it must never have conflicts.
 """
 
 from __future__ import annotations
@@ -41,13 +45,14 @@ class Succession:
 
     @property
     def is_due(self) -> bool:
-        """Whether this instance may serve."""
+        """Whether this instance may serve: no first Member is about to move away, and none has writes outstanding."""
         return not self.awaited and not (self._moving and self._is_waited_for(self._moving))
 
     def _is_waited_for(self, node: str) -> bool:
         return self._has_one_copy or self._shards.network.is_reachable(node)
 
     def follow(self, shard: Shard) -> None:
+        """Adopt the shard's present topology, and start to wait for the former first Member if it has been retired."""
         previous, first = self._moving, shard.members[0]
         own_tag = self._shards.network.node_tag
         self._has_one_copy = shard.has_one_copy
@@ -85,12 +90,13 @@ class Succession:
             log.warn("sharding", f"{text}. A task that is behind may miss their deletions.", db=shard.name)
 
     async def _has_last_writes(self, shard: Shard, node: str) -> bool:
+        """Return whether the wait for the retired instance on `node` is over."""
         present = self._shards.map.group(shard.name)
         if present is None or not present.topology.is_retired(node):
-            return True  # it was deleted, or called back
+            return True  # The retired instance was deleted, or has been put back into service.
         try:
             report = await report_of(self._shards, shard, node)
-        except NotReady:  # it opens its files again when it is retired
+        except NotReady:  # An instance that is retired opens its files again, and cannot report meanwhile.
             return not self._is_waited_for(node)
         _, received = entries_of(self._database.change_vector).get(report.instance_id, ("", 0))
         _, written = entries_of(report.vector).get(report.instance_id, ("", 0))

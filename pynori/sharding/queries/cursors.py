@@ -1,4 +1,9 @@
-"""Reads the parts of a query from the shards, and merges their matches by their sort keys.
+"""Reads the matches of a query from the shards, and merges them by their sort keys.
+
+Each shard runs its *part* of the query (`pynori/queries/sharding/part.py`), and a `Cursor` reads that part. The shard
+first sends only the *sort keys* of its matches, which are strings of bytes that compare in the query's order. `Merge`
+merges the keys, and then asks for the *outcomes* of just those matches that it needs. An outcome is the result or
+results of a match, or a number that says why it has none.
 
 Memory holds one batch of keys and one of outcomes for each shard, however many matches there are.
 """
@@ -35,10 +40,11 @@ class Cursor:
     def __init__(self, shards: Shards, shard: Shard) -> None:
         self.keys: list[bytes] = []  # of the matches that have not been merged
         self.has_more = False
-        self.outcomes: deque[Outcome] = deque()  # from `position` on
-        self.position = 0  # of the first match that the page has not passed
-        self.shown: list[tuple[int, int]] = []  # as `Shown`, since the last call
-        self.failure: Exception | None = None  # of the match after the outcomes
+        self.outcomes: deque[Outcome] = deque()  # The outcomes that have arrived, from `position` on.
+        self.position = 0  # The number of this shard's matches that have been read or skipped.
+        # The results that were put on the page since the last call, as (position of the match, number of its result).
+        self.shown: list[tuple[int, int]] = []
+        self.failure: Exception | None = None  # The error of the match that follows `outcomes`.
         self._shards = shards
         self.shard = shard
         self._part_id = 0
@@ -59,7 +65,10 @@ class Cursor:
         self._take(Batch(*opening.batch))
 
     async def read(self, count: int) -> None:
-        """Get up to `count` outcomes, or for 0 the next keys. A match that fails does so only when it is reached."""
+        """Fetch up to `count` further outcomes or, if `count` is 0, the next batch of keys.
+
+        The error of a single match is kept in `failure`, and is raised only when the merge reaches that match.
+        """
         try:
             self._take(Batch(*await self._call(READ_CALL, count)))
         except ROW_ERRORS as error:
@@ -114,7 +123,10 @@ class Merge:
                     cursor.outcomes.popleft()
 
     async def read(self, count: int) -> list[Match]:
-        """Return up to `count` matches, and none only at the end. Raises the error of the first one."""
+        """Return up to `count` matches in order. The list is empty only at the end.
+
+        If the next match has failed in its shard, raise its error.
+        """
         if not await self._has_turns():
             return []
         turns = self._turns
@@ -134,6 +146,10 @@ class Merge:
         return matches
 
     async def _has_turns(self) -> bool:
+        """Return whether a match is left. If all merged matches are used up, fetch and merge more keys first.
+
+        The `sleep(0)` lets other tasks run, since a call to a shard on this node need not suspend.
+        """
         if not self._turns:
             if exhausted := [cursor for cursor in self._cursors if cursor.has_more and not cursor.keys]:
                 await together(cursor.read(0) for cursor in exhausted)

@@ -1,6 +1,11 @@
-"""What the results on the page of a sharded query add to its response: includes, highlights, explanations, timings.
+"""Gathers the members of a sharded query's JSON response that accompany its results.
 
-Each shard says what its results name. The documents and extensions are then read from the shards that hold them.
+These are the included documents, the included counters, time series and revisions (together *extensions*), and the
+*annotations*: highlights, explanations, timings and compare-exchange values.
+
+Each shard sends a `Members`, which has its annotations and names what its results on the page want included. The
+annotations are merged here. An included document or extension may belong to any shard, so it is then read from the
+shard that holds it.
 """
 
 from __future__ import annotations
@@ -52,7 +57,7 @@ def _read(fetched: Fetched, id: str) -> ForeignDocument | None:
 
 
 async def further_members(shards: Shards, parts: Sequence[Members]) -> dict[str, Any]:
-    """Return the members of the response other than `Includes`."""
+    """Return the members of the response other than `Includes`: the annotations and the included extensions."""
     members: dict[str, Any] = {}
     for part in parts:
         _add_annotations(members, msgspec.json.decode(part.annotations))
@@ -116,7 +121,10 @@ async def _read_extensions(shards: Shards, wanted: Sequence[WantedExtensions]) -
 
 
 def _by_holder(shard_map: ShardMap, parts: Sequence[WantedExtensions]) -> dict[int, WantedExtensions]:
-    """Return what to ask of each shard, by its number. Any shard may have the revision of a change vector."""
+    """Return which extensions to ask of each shard, by the shard's number.
+
+    A change vector does not tell which shard has its revision, so those vectors go to all shards.
+    """
     counters: dict[int, dict[str, tuple[str, ...]]] = {shard.number: {} for shard in shard_map.shards}
     series: dict[int, dict[Any, None]] = {number: {} for number in counters}
     revision_ids: dict[int, dict[str, None]] = {number: {} for number in counters}

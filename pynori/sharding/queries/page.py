@@ -1,7 +1,14 @@
-"""One query of documents over all shards: opens its parts, and makes one page of their matches.
+"""Runs one query of documents over all shards, and assembles one page from their matches.
 
-The shards filter and project. Whatever depends on the matches before is decided here, by the rules of `Execution`: the
-start and the end of the page, `distinct`, `filter_limit`, and the numbers of the response.
+Each shard runs its *part* of the query, in which it finds, filters and projects its own documents. `ShardedQuery` opens
+the parts, and reads their matches in merged order (`cursors.py`). The *outcome* of a match is one result, a list of
+results, or a number that says why there is none.
+
+Whatever depends on earlier matches is decided here, by the rules that `Execution` applies in an unsharded database: the
+start and the end of the page, `distinct`, `filter_limit`, and the counts in the response (`Facts`).
+
+Some queries need *totals* over all shards, such as the document frequencies for scoring. Each shard then reports its
+*share* of those, and the parts are opened again with the sums (`queries/sharding/totals.py`).
 """
 
 from __future__ import annotations
@@ -45,7 +52,7 @@ class NewIndex(IntEnum):
     """What a shard does if it has no automatic index for a query."""
 
     REFUSE = 0
-    FOLLOW = 1  # another shard has just created one. Only if that is gone again, this shard does the same.
+    FOLLOW = 1  # Use the index that another shard has just created. Create one only if that index is gone again.
 
 
 class ShardedQuery:
@@ -56,7 +63,7 @@ class ShardedQuery:
     def __init__(
         self, shards: Shards, shard_map: ShardMap, request: QueryRequest, plan: Plan, values: Values, wants_ids: bool
     ) -> None:
-        """wants_ids: each result is the id of a document, which is not projected."""
+        """If `wants_ids` is set, each result is the id of a document, and nothing is projected."""
         self.shards = shards
         self.request = request
         self.plan = plan
@@ -72,7 +79,7 @@ class ShardedQuery:
         self._filter_limit = None if query.filter_limit is None else values.count(query.filter_limit, "filter_limit")
         self._counts_passed = query.filter is not None and not has_index
         self._pages_by_match = has_index and 0 < plan.page.take < PAGE_SIZE_MAX
-        self._result_count = 0  # places of the page that are taken
+        self._result_count = 0  # How much of the page is filled.
         self._has_gaps = False
 
     # ---- opening
@@ -96,7 +103,7 @@ class ShardedQuery:
             raise
 
     async def _open_parts(self, new_index: NewIndex, open_quickly: OpenQuickly | None) -> None:
-        """Open the parts, and again for as long as they turn out to need further totals."""
+        """Open the part of each shard, and open them all again for as long as one needs a total that it lacks."""
         known: Shares = {}
         added: set[tuple[int, str]] = set()  # the shares in `known`, by the number of their shard and their name
         for _ in range(ROUNDS_MAX):
@@ -115,7 +122,10 @@ class ShardedQuery:
             open_quickly = None  # the fast path knows no totals
 
     def _open_here(self, open_quickly: OpenQuickly | None) -> list[tuple[Cursor, bool]]:
-        """Try the fast path on this node. Return the cursors that need a call, and whether that may try it too."""
+        """Try to open the parts of this node's shards by the fast path.
+
+        Return the cursors that still have to be opened by a call, each with whether that call may try the fast path.
+        """
         if open_quickly is None:
             return [(cursor, False) for cursor in self.cursors]
         node_tag = self.shards.network.node_tag
@@ -143,6 +153,7 @@ class ShardedQuery:
         return list({shard.number: shard for shard in map(self._map.shard_of, plan.ids)}.values())
 
     def _first_facts(self) -> Facts:
+        """Return the etag, staleness and counts of the response, as far as they are known before any match is read."""
         openings = [cursor.opening for cursor in self.cursors]
         etag = etag_number(*(opening.result_etag for opening in openings))
         facts = Facts(openings[0].index_name, self.shards.network.node_tag, etag)
@@ -160,7 +171,7 @@ class ShardedQuery:
 
     @property
     def finds_groups(self) -> bool:
-        """Whether the results stand for no documents."""
+        """Whether the results are the groups of a map-reduce index rather than documents."""
         return any(cursor.opening.finds_groups for cursor in self.cursors)
 
     @property
@@ -175,7 +186,9 @@ class ShardedQuery:
     # ---- the page
 
     def ready_results(self) -> list[bytes] | None:
-        """Return the results of the page, if the shards have sent one for each match that it can need."""
+        """Return the whole page at once if the shards have already sent a plain result for every match.
+        Otherwise None.
+        """
         if self._is_paged_late or self.has_members:
             return None
         keys: list[bytes] = []
@@ -211,7 +224,7 @@ class ShardedQuery:
             self.facts.total = len(self._distinct)
 
     async def _pass_earlier_pages(self, merge: Merge) -> None:
-        """Pass over the matches before the page. With `distinct`, their results count as known."""
+        """Skip the matches before the page. With `distinct`, remember their results, so that the page repeats none."""
         count = self.plan.page.skip
         if self._distinct is None:
             await merge.skip(count)
@@ -223,7 +236,10 @@ class ShardedQuery:
                     self._distinct.is_new(result)
 
     def _wanted_count(self, read_count: int) -> int:
-        """Return how many matches to read next. After many that gave no result, more are likely to."""
+        """Return how many matches to read next, or 0 to stop.
+
+        If many matches so far gave no result, the next ones probably will not either, so more are read at a time.
+        """
         take = self.plan.page.take
         if self._is_page_full:
             return 0
@@ -236,7 +252,7 @@ class ShardedQuery:
 
     @property
     def _is_page_full(self) -> bool:
-        """A page of size 0 is never full, since it asks for the numbers of all results."""
+        """Whether the page has all its results. One of size 0 is never full, since it asks to count all results."""
         return 0 < self.plan.page.take <= self._result_count
 
     def _results_of(self, matches: list[Match]) -> list[bytes]:
