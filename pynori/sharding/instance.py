@@ -260,8 +260,8 @@ class ShardInstance:
 
     async def _route(self, batch: Batch, is_accepted: bool) -> list[CommandResult]:
         """Write a batch here, on one other shard, or on several, depending on the shards that own its ids."""
-        # A batch from replication or from the cluster is never routed, and only has to wait for locks. Such a batch is
-        # the only kind that stays within no buckets at all (None).
+        # With None, `stays_within` is true if all commands are local, as in a batch from replication or from the
+        # cluster. Such a batch is never routed, and only has to wait for locks.
         if stays_within(batch, None) or not self._is_sharded:
             await self.wait_for_locks(batch, is_accepted)
             return await self._database.submit_here(batch, is_accepted)

@@ -171,7 +171,7 @@ class ShardedQuery:
 
     @property
     def finds_groups(self) -> bool:
-        """Whether the results are the groups of a map-reduce index rather than documents."""
+        """Whether the results come from a reduce, and therefore are not documents."""
         return any(cursor.opening.finds_groups for cursor in self.cursors)
 
     @property
