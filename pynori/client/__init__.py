@@ -1,1 +1,5 @@
-"""Clients of servers: the backend of `pynori.open` for a node or a cluster, and the small one of the command line."""
+"""The clients of a Pynori server.
+
+`backend.py` is what `pynori.open` uses for a node or a cluster. `http.py` is a small client of one server, which the
+command line uses.
+"""

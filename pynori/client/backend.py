@@ -1,6 +1,14 @@
 """The backend through which the Python API reads and writes a database on a server or a cluster.
 
-The documents in which servers count ids, the collection `@hilo`, are left out: a folder has none either.
+`ServerBackend` implements `api/backend.py` with HTTP requests. `Router` chooses the node for each request, reads go
+through `Cache`, and `writes.py` or `cluster_wide.py` stores each transaction exactly once.
+
+A unique field is declared by an index, and a *mark* is a short string that identifies such an index. Each write sends
+the marks of the unique fields that this client has checked. A node that knows of more refuses the write, and the client
+then reloads the declarations.
+
+Servers keep their counters for new ids in the collection `@hilo`. Scans and counts leave it out, because an embedded
+database has no such documents.
 """
 
 from __future__ import annotations
@@ -45,7 +53,8 @@ from pynori.runtime.net.address import UPGRADE, Address, is_secure
 from pynori.runtime.scheduling import threads
 
 T = TypeVar("T")
-UNIQUE_WAITS_MS = (0, 10, 30, 100, 300, 1_000, 3_000)  # for a node to open the index of a unique field
+# The pauses between attempts while a node opens the index of a unique field.
+UNIQUE_WAITS_MS = (0, 10, 30, 100, 300, 1_000, 3_000)
 HILO = "@hilo"
 NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start it with --embedding-url."
 MISSING = b'{"Results":[null]}'
@@ -54,7 +63,7 @@ URL_ID_LENGTH_MAX = 512  # a longer id goes into the body
 
 
 def connect(addresses: Sequence[str], **keywords: Unpack[Keywords]) -> Database:
-    """See `pynori.open`."""
+    """Open a database on a server or a cluster. `pynori.open` describes the arguments."""
     options = Options(**keywords)
     return Database(ServerBackend(addresses, options), options)
 
@@ -77,7 +86,8 @@ class ServerBackend(Backend):
         self.location = f"{','.join(map(str, given))}/{self.name}"
         self.router = Router(given, self.name, options)
         self._options = options
-        # The header fields of a read on which a write call depends.
+        # With cluster-wide writes, a read on which a write depends sends these header fields. They make the node apply
+        # the latest cluster-wide transactions before it reads.
         self._confirming = {KNOWN_INDEX_FIELD: LATEST_INDEX} if options.cluster_wide else None
         if options.cluster_wide:
             self.batch_size_bytes = CLUSTER_WIDE_BATCH_SIZE_BYTES
@@ -120,7 +130,7 @@ class ServerBackend(Backend):
             raise ConnectionError(str(error)) from error
         if reply.status != 200:
             raise reply.error()
-        if node.has_token:  # only a request can carry it
+        if node.has_token:  # A token can only be sent in an HTTP request, so upgrade one.
             return node.upgrade(database_path(self.name, "/subscriptions/worker"), UPGRADE, timeout_ms)
         address = Address.parse(reply.json()["Url"], "tcp")
         return node.dial(address.host, address.port, timeout_ms)
@@ -168,13 +178,15 @@ class ServerBackend(Backend):
     head_unconfirmed = read_unconfirmed
 
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
-        # No check at the commit of a transaction shows that one of its queries has missed a document.
+        # Inside a transaction, read the latest state: no check at the commit would show that a query has missed a
+        # document.
         return self._ask_with(questions, self._confirming if running_transactions.get() else None)
 
     def ask_for_session(self, questions: Sequence[Question]) -> list[bytes]:
         return self._ask_with(questions, self._confirming)
 
     def _ask_with(self, questions: Sequence[Question], confirming: dict[str, str] | None) -> list[bytes]:
+        """Send loads and queries with the header fields `confirming`, and return the bodies of their responses."""
         try:
             return self._ask([self._call_for(each) for each in questions], confirming)
         except PynoriError as error:
@@ -325,6 +337,7 @@ class ServerBackend(Backend):
         return results[len(results) - len(transaction.commands) :]
 
     def _write_cluster_wide(self, given: Sequence[Command], checks: dict[str, str], marks: str) -> list[ReceivedResult]:
+        """Write by consensus. If the cluster has a node older than version 0.4.0, fall back to `guarded_writes`."""
         from pynori.client import cluster_wide
 
         commands = list(map(self._numbered, given))
@@ -363,7 +376,8 @@ class ServerBackend(Backend):
                 f"if (typeof held{at} !== 'number' || !(Math.abs(held{at}) + Math.abs($by{at}) < 9e15)) return;"
             )
         script += [f"this[$name{at}] = held{at} + $by{at};" for at in range(len(amounts))]
-        script.append(f"this['@metadata']['{WRITE_ID}'] = $write;")  # or equal sums on two nodes would count once
+        # Without a write id, replication would take equal sums on two nodes for one write.
+        script.append(f"this['@metadata']['{WRITE_ID}'] = $write;")
         patch = {
             "Type": "PATCH",
             "Id": id,
@@ -402,7 +416,7 @@ class ServerBackend(Backend):
         self._change("DELETE", "/indexes", name=name)
         self._cache.note_change()
 
-    # ---- what only files can tell
+    # ---- what only an embedded database offers
 
     def snapshot(self) -> NoReturn:
         raise OperationFailed("snapshot() and changes() need an embedded database. On a server, use scan() or watch().")

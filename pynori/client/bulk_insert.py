@@ -1,4 +1,8 @@
-"""Bulk inserts, which the server confirms as a whole, and ranges of ids for documents that have none."""
+"""Stores many documents with one bulk insert request, and generates ids for documents that have none.
+
+The server confirms a bulk insert only as a whole. Ids come from RavenDB's HiLo scheme: the server reserves a range of
+numbers for one client, which then makes ids from it without further requests (`IdRanges`).
+"""
 
 from __future__ import annotations
 
@@ -29,7 +33,10 @@ def bulk_insert(client: HttpClient, database: str, documents: Iterable[Document]
 
 
 def _reason(client: HttpClient, database: str, operation_id: int, error: RequestFailed) -> RequestFailed:
-    """The error of the operation, which says more than the answer of an aborted request."""
+    """Return the error that the server has recorded for a failed bulk insert, or else `error`.
+
+    The recorded one says more than the response to the aborted request.
+    """
     try:
         state = client.get_json(database_path(database, "/operations/state", {"id": operation_id}))
     except RequestFailed:
@@ -54,14 +61,15 @@ class IdRanges:
         self._last_size = 0
         self._last_range_at = ""
         self.ranges: list[IdRange] = list(ranges)  # unused numbers, in the order of their use
-        self.taken: list[IdRange] = []  # new ranges from the server; the caller notes and clears them
+        # The ranges that were fetched from the server. The caller may record and clear them.
+        self.taken: list[IdRange] = []
 
     def next(self) -> str:
-        """The next id. Without an unused number, this asks the server for a range."""
+        """Return the next id. If no unused number is left, ask the server for a new range."""
         return self.take(1)[0]
 
     def take(self, count: int) -> list[str]:
-        """So many next ids."""
+        """Return the next `count` ids, asking the server for as many ranges as that needs."""
         ids: list[str] = []
         while len(ids) < count:
             if not self.ranges:
@@ -83,7 +91,7 @@ class IdRanges:
             "lastMax": 0,
         }
         answer = self._client.get_json(database_path(self._database, "/hilo/next", query))
-        # Who tells the server of the last range, and asks again soon, gets a range of twice the size.
+        # The next request sends these two values back. If it comes soon, the server doubles the size of the range.
         self._last_size = answer["LastSize"]
         self._last_range_at = answer["LastRangeAt"]
         return (answer["Low"], answer["High"], answer["ServerTag"])

@@ -1,7 +1,12 @@
-"""Keeps the answers to reads. A repeated read sends its ETag, and the server may answer that nothing has changed.
+"""Caches the responses to a client's reads.
 
-An aggressive cache does not ask at all, as long as a thread watches the database and sees no change. The watch
-reports only documents, so a result that also depends on a definition is confirmed again from time to time.
+Normally a repeated read still goes to the server, but with the ETag of the cached response. If nothing has changed, the
+server responds with 304 and no body.
+
+In the *aggressive* mode, a cached response is returned without any request. A background thread watches the database,
+and each change that it sees, like each write of this client, starts a new *era*. Only entries of the present era are
+trusted. The watch reports only changes of documents, so a result that also depends on the definition of an index or a
+sorter is revalidated after DEFINITIONS_TRUSTED_MS.
 """
 
 from __future__ import annotations
@@ -23,7 +28,7 @@ from pynori.runtime.scheduling import threads
 from pynori.runtime.threadsafe.cache import LruCache
 from pynori.runtime.time.clock import SystemClock
 
-ENTRY_SIZE_BYTES = 1_000  # beside its texts
+ENTRY_SIZE_BYTES = 1_000  # The estimated overhead of an entry, in addition to its path and bodies.
 DEFINITIONS_TRUSTED_MS = 1_000
 _STATIC_INDEX = re.compile(rb'"IndexName":"(?!Auto/|collection/|AllDocs")')
 _CUSTOM_SORTER = re.compile(rb"custom\s*\(", re.IGNORECASE)
@@ -31,12 +36,12 @@ _CUSTOM_SORTER = re.compile(rb"custom\s*\(", re.IGNORECASE)
 
 class Entry(NamedTuple):
     reply: Reply
-    era: object  # in which it was asked for
-    trusted_until_ms: float  # even if no change is seen
+    era: object  # The era in which the request was sent.
+    trusted_until_ms: float  # After this time, the entry is revalidated even if no change was seen.
 
 
 class Cache:
-    """changes_after: that of the backend. Any thread may read."""
+    """The cached responses of one client. Any thread may read. `changes_after` is that method of the backend."""
 
     def __init__(
         self, router: Router, mode: CacheMode, changes_after: Callable[[str | None, None, int], ChangePage]
@@ -47,14 +52,15 @@ class Cache:
         self._clock = SystemClock()
         self._lock = threading.Lock()  # guards _watcher
         self._entries: LruCache[Call, Entry] = LruCache(limits.CLIENT_CACHE_SIZE_BYTES)
-        self._era = object()  # another one after each change
+        self._era = object()  # Replaced by a new object after each change.
         self._watcher: threading.Thread | None = None
 
     def note_change(self) -> None:
+        """Start a new era, so that no cached response is used again without asking the server."""
         self._era = object()
 
     def read(self, call: Call) -> Reply:
-        """Raises: as `Router.send`."""
+        """Return the response to a read, from the cache if it is still valid. Raises the errors of `Router.send`."""
         self._router.check_open()
         is_watched = self._mode == "aggressive" and self._watch()
         era, entry = self._era, self._entries.get(call)
@@ -62,7 +68,7 @@ class Cache:
             return entry.reply
         etag = None if entry is None else entry.reply.fields.get("etag")
         fields = {"If-None-Match": etag} if etag else None
-        # Another node may lack a change that the watcher has seen already.
+        # Do not balance reads while watching: another node may lack a change that the watcher has already seen.
         reply, _ = self._router.send(call, is_balanced=not is_watched, fields=fields)
         if reply.status == 304 and entry is not None:
             reply = entry.reply
@@ -80,6 +86,7 @@ class Cache:
         self._entries.put(call, Entry(reply, era, self._trusted_until_ms(call, reply)), size_bytes)
 
     def _trusted_until_ms(self, call: Call, reply: Reply) -> float:
+        """Return until when a response may be used without a request, provided that no change is seen."""
         # The server marks a response that depends on the time or on compare-exchange values, which no watch reports.
         if self._mode != "aggressive" or "no-cache" in reply.fields.get("cache-control", ""):
             return -math.inf
@@ -89,7 +96,7 @@ class Cache:
         return math.inf
 
     def _watch(self) -> bool:
-        """Begin to watch unless a thread does; returns whether one does now."""
+        """Start the watching thread unless it is running. Return False if it cannot be started."""
         with self._lock, contextlib.suppress(PynoriError, RuntimeError):
             if self._watcher is None or not self._watcher.is_alive():
                 position = self._changes_after(None, None, 0).position
@@ -99,6 +106,7 @@ class Cache:
         return False
 
     def _follow(self, position: str) -> None:
+        """Run the watching thread: start a new era whenever the database changes, until a request fails."""
         with contextlib.suppress(PynoriError):
             while True:
                 if self._changes_after(position, None, limits.WATCH_WAIT_MS).position != position:

@@ -1,7 +1,9 @@
 """Writes a transaction by consensus, exactly once, for a database that is opened with `cluster_wide=True`.
 
-The batch is the same as an ordinary one, and the server checks it in the same way. When its response is lost, any node
-can *settle* its request id: the cluster then says that the batch is committed, or agrees that it never will be.
+The batch has the same commands as an ordinary one, and the server checks them in the same way. Each attempt to send it
+has a random request id. When the response is lost, the client asks any node to *settle* that id: the cluster then
+either says that the batch is committed, or agrees that it never will be. Only in the second case is the batch sent
+again, under a new id.
 """
 
 from __future__ import annotations
@@ -77,12 +79,16 @@ def write(
 
 
 def await_replica_count(router: Router, database: str, node: Node) -> None:
-    """Wait for the replicas of a committed transaction, if the options give a number. A majority has agreed on it."""
+    """Wait for the replicas of a committed transaction, if the options ask for a number of them.
+
+    There is no wait for "majority", because a majority has already agreed on the transaction.
+    """
     if router.options.wait_for_replicas != "majority":
         await_replicas(router, database, node)
 
 
 def _refuses_mode(error: PynoriError) -> bool:
+    """Return whether an error says that the cluster does not accept batches in CHECKED_MODE."""
     return isinstance(error, BadRequest) and f"'{CHECKED_MODE}'" in str(error)
 
 

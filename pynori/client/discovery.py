@@ -1,4 +1,10 @@
-"""Finds the nodes of a database: from the addresses that a program names, or from those that it has known before."""
+"""Finds the nodes of a database.
+
+The *topology* is the list of a database's nodes, which any of them can supply. `Discovery` asks for it at the addresses
+that the program has given, and then at those that an earlier run has stored in a cache file. A program can thus start
+while all the nodes that it names are down. If the database does not exist and the options allow it, `Discovery` creates
+it.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +53,10 @@ class Topology(msgspec.Struct, rename="pascal"):
 
 
 def read_addresses(texts: Sequence[str]) -> tuple[list[Address], str]:
-    """The nodes and the database that addresses name. One name is enough for all. Raises: InvalidArgument."""
+    """Parse URLs such as `http://host/Shop`, and return the addresses of the nodes and the name of the database.
+
+    It is enough if one URL has the name. Raises InvalidArgument.
+    """
     try:
         parts = [each.strip() for text in texts for each in text.split(",")]
         found = [parse_database_address(each) for each in parts if each]
@@ -73,15 +82,19 @@ class Discovery:
         self._name = name
         self._options = options
         self._cache = _cache_file(given, name, options)
-        self._slow_addresses: list[Address] = []  # they have accepted a request of `first`, and not responded in time
+        # The addresses that have accepted a request of `first`, but have not responded in time.
+        self._slow_addresses: list[Address] = []
         self.tls = tls_for(given[0], options)
         if options.key is not None and self.tls is None:
             raise InvalidArgument("key= needs an https address, because only a secured server encrypts databases")
 
     def first(self) -> Topology:
-        """Raises: DatabaseDoesNotExist; Forbidden; NodesNotReachable, which names each address with its reason.
+        """Return the topology from the first node that supplies it, when the database is being opened.
 
-        Each node gets only a short time at first, so that a frozen one does not hold up the others.
+        Each node gets only a short time at first, so that a frozen one does not hold up the others. If none responds
+        and some were slow, a second round waits longer.
+
+        Raises DatabaseDoesNotExist, Forbidden, or NodesNotReachable, which names each address with its reason.
         """
         self._slow_addresses = []
         try:
@@ -92,6 +105,9 @@ class Discovery:
         return self._first_within(max(limits.NODE_CONNECT_MS, self._options.timeout_ms // len(self._slow_addresses)))
 
     def _first_within(self, timeout_ms: int) -> Topology:
+        """Try each given and cached address for `timeout_ms`. Create the database if it is missing and `create`
+        is set.
+        """
         reasons: list[str] = []
         lacking: Node | None = None
         for address in dict.fromkeys([*self._given, *self._cached()]):
@@ -118,7 +134,11 @@ class Discovery:
         raise not_reachable(self._name, reasons)
 
     def _ask_first(self, node: Node, timeout_ms: int) -> Topology:
-        """A server has the key itself. Who gives one must not write into a database in the clear."""
+        """Return a node's topology. If the program has given a key, raise WrongKey unless the database is encrypted.
+
+        A server has its own copy of the key, and does not need the program's. But a program that gives a key expects
+        encryption, and must not write to an unencrypted database.
+        """
         topology = self._ask_within(node, timeout_ms)
         if self._options.key is not None:
             reply = node.send(Call("GET", with_query("/databases", name=self._name)), self._options.timeout_ms)
@@ -129,14 +149,17 @@ class Discovery:
         return topology
 
     def again(self, silent: set[str]) -> Topology | None:
-        """What the other given addresses say now, since no known node answers."""
+        """Ask the given addresses other than `silent` for the topology, after all known nodes have failed.
+
+        Return None if none of them supplies it.
+        """
         for address in (each for each in self._given if str(each) not in silent):
             with contextlib.suppress(NoAnswer, DatabaseDoesNotExist):
                 return self.ask(Node(address, self.tls))
         return None
 
     def ask(self, node: Node) -> Topology:
-        """Raises: NoAnswer, DatabaseDoesNotExist, Forbidden."""
+        """Ask one node for the topology, with a short timeout. Raises NoAnswer, DatabaseDoesNotExist or Forbidden."""
         return self._ask_within(node, min(self._options.timeout_ms, limits.NODE_CONNECT_MS))
 
     def _ask_within(self, node: Node, timeout_ms: int) -> Topology:
@@ -147,7 +170,7 @@ class Discovery:
             raise reply.error()
         try:
             topology = msgspec.json.decode(reply.body, type=Topology)
-            if self.tls is not None:  # no answer leads away from TLS
+            if self.tls is not None:  # A client that uses TLS never follows an http URL.
                 for each in topology.nodes:
                     each.url = str(Address.parse(each.url).secure())
                 for shard in topology.shards:
@@ -181,7 +204,10 @@ class Discovery:
         return []
 
     def _remember(self, addresses: list[Address]) -> None:
-        """Keep the addresses of the nodes, if the program does not name them all. It works without them too."""
+        """Store the addresses of the nodes in the cache file, unless the program names them all.
+
+        Errors are ignored, because the client works without the file.
+        """
         if self._cache is None or addresses == self._cached():
             return
         with contextlib.suppress(OSError):

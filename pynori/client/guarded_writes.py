@@ -1,9 +1,13 @@
-"""Writes a transaction for `cluster_wide=True` while a node is older than version 0.4.0, and has no checked batches.
+"""Writes a transaction for `cluster_wide=True` to a cluster in which a node is older than version 0.4.0.
 
-Such a cluster keeps a guard for each document, and accepts a write only from a client that has seen the last
-cluster-wide one. It knows nothing else of documents. So they are read first: their versions are compared with the
-expected ones here, a write without an expected version takes the one that was read, and a document that is only checked
-is written again as it is.
+Such a cluster cannot check a cluster-wide batch against the stored documents, as `cluster_wide.py` expects. It only
+keeps a *guard* for each document, and accepts a write only from a client that has seen the document's last cluster-wide
+write. So the client does the checking:
+
+1. It reads the documents, and compares their change vectors with the expected ones.
+2. It sends each write with the change vector that it has read. A document that only has to be unchanged is written
+   again as it is, so that its guard is checked too.
+3. If another cluster-wide write came first, it starts again.
 """
 
 from __future__ import annotations

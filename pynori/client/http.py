@@ -1,4 +1,8 @@
-"""A small HTTP client that blocks: it keeps one connection open, and raises errors with the server's own words."""
+"""A small blocking HTTP client of one server, and helpers that build the paths of requests.
+
+The client keeps one connection open, and does not fail over. For an error response, it raises RequestFailed with the
+server's message.
+"""
 
 from __future__ import annotations
 
@@ -59,22 +63,25 @@ class HttpClient:
     def request(
         self, method: str, path: str, body: bytes | Iterator[bytes] | None = None, content_type: str = JSON
     ) -> bytes:
-        """The body of the answer. Raises: RequestFailed for a status of 400 and more, ServerNotReachable."""
+        """Send a request, and return the body of the response.
+
+        Raises RequestFailed for a status of 400 or more, and ServerNotReachable if no response comes.
+        """
         return self._content(self._send(method, path, body, content_type), path)
 
     def get_json(self, path: str) -> Any:
         return self.call("GET", path)
 
     def call(self, method: str, path: str, value: object = None) -> Any:
-        """Send a value as JSON, None: no body. Returns the value of the answer, None: it has no body.
+        """Send `value` as JSON, and return the decoded response. None stands for no body, in both directions.
 
-        Raises: as `request`.
+        Raises the errors of `request`.
         """
         content = self.request(method, path, None if value is None else msgspec.json.encode(value))
         return msgspec.json.decode(content) if content else None
 
     def stream(self, method: str, path: str, body: bytes | None = None) -> Iterator[bytes]:
-        """The body of the answer in pieces. Raises: as `request`, also between two pieces."""
+        """Yield the body of the response in pieces. Raises the errors of `request`, also between two pieces."""
         connection = self._send(method, path, body)
         try:
             yield from connection.pieces()
@@ -86,7 +93,10 @@ class HttpClient:
 
     @property
     def had_end_mark(self) -> bool:
-        """Whether the last response had an end mark. RavenDB and Pynori before 0.4.0 send none."""
+        """Whether the last response had an end mark, which shows that its body is complete.
+
+        RavenDB sends none, and neither does Pynori before 0.4.0.
+        """
         return self._connection is not None and bool(self._connection.end_mark)
 
     @property
@@ -97,7 +107,9 @@ class HttpClient:
     def _send(
         self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str = JSON
     ) -> Connection:
-        """The connection, with the body of a good answer still to be read."""
+        """Send a request, and return the connection, from which the body of the successful response is still to be
+        read.
+        """
         connection = earlier = self._connection
         if connection is None or not connection.is_reusable:
             self.close()
@@ -143,18 +155,21 @@ class HttpClient:
 
 
 def with_query(path: str, **query: object) -> str:
-    """`path?key=value`, with escaped values. A key whose value is None is left out."""
+    """Return `path?key=value`, with escaped values. A key whose value is None is left out."""
     given = {key: value for key, value in query.items() if value is not None}
     return f"{path}?{urlencode(given)}" if given else path
 
 
 def database_path(database: str, path: str, query: Mapping[str, object] | None = None) -> str:
-    """`/databases/{database}{path}?query`, with escaped values."""
+    """Return `/databases/{database}{path}?query`, with escaped values."""
     return with_query(f"/databases/{quote(database, safe='')}{path}", **(query or {}))
 
 
 def _failure(status: int, content: bytes) -> RequestFailed:
-    """The error for an answer. Its body is an object with Type, Message and Error, unless a proxy has answered."""
+    """Return the exception for an error response.
+
+    A server's body is an object with Type, Message and Error. That of a proxy may be anything.
+    """
     try:
         body = msgspec.json.decode(content)
     except (msgspec.DecodeError, UnicodeDecodeError):

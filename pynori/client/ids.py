@@ -1,4 +1,9 @@
-"""New ids for a database on servers, from ranges that they give to one client only."""
+"""Generates ids for new documents of a database on a server or a cluster.
+
+The ids follow RavenDB's HiLo scheme. For each prefix, such as `people/`, the server reserves a range of numbers for
+this client alone, and the client makes ids like `people/7-A` from it without further requests. Unused numbers are given
+back when the database is closed.
+"""
 
 from __future__ import annotations
 
@@ -17,12 +22,13 @@ from pynori.runtime.threadsafe.locking import Locked
 
 
 class _Asker:
-    """Asks for the ranges of one prefix, and remembers who has given the last one."""
+    """Requests the ranges of one prefix for `IdRanges`, and remembers which node has given the last one."""
 
     def __init__(self, router: Router) -> None:
         self._router = router
         self.node: Node | None = None
-        self.free: tuple[weakref.ref[Any] | None, set[str]] = None, set()  # ids that were seen to be free, and for whom
+        # The batch or session for which `take_free` last checked ids, and the ids that had no documents then.
+        self.free: tuple[weakref.ref[Any] | None, set[str]] = None, set()
 
     def get_json(self, path: str) -> Any:
         reply, self.node = self._router.send(Call("GET", path))
@@ -30,7 +36,7 @@ class _Asker:
 
 
 class ServerIds(Locked):
-    """Any thread may take ids. The child of a fork has ranges of its own."""
+    """The id ranges of one client. Any thread may take ids. The child of a fork gets ranges of its own."""
 
     def __init__(self, router: Router, database: str) -> None:
         super().__init__()
@@ -43,6 +49,7 @@ class ServerIds(Locked):
         self._prefixes = {}
 
     def take(self, prefix: str, count: int) -> list[str]:
+        """Return `count` new ids with a prefix, without checking whether documents have them."""
         with self._lock:
             if prefix not in self._prefixes:
                 if len(self._prefixes) >= limits.ID_PREFIXES_KEPT:
@@ -54,7 +61,11 @@ class ServerIds(Locked):
             return ranges.take(count)
 
     def take_free(self, prefix: str, taker: object) -> str:
-        """An id without a document, as far as a look on behalf of this batch or session tells."""
+        """Return a new id, skipping those under which users have already stored documents by hand.
+
+        One request checks many ids of the range. Its result is reused only for the same `taker`, which is the batch or
+        session in which the new document waits to be written.
+        """
         while True:
             (id,) = self.take(prefix, 1)
             ranges, asker = self._prefixes.get(prefix) or (None, _Asker(self._router))
@@ -72,12 +83,17 @@ class ServerIds(Locked):
                 return id
 
     def forget(self, id: str) -> None:
-        """Drop the range of an id that is taken. The server passes over documents when it gives the next one."""
+        """Drop the range of an id that has turned out to be in use. The server's next range skips existing
+        documents.
+        """
         with self._lock:
             self._prefixes.pop(id[: id.rfind("/") + 1], None)
 
     def give_back(self) -> None:
-        """Return unused numbers, so that the next program goes on with them. A range is never returned twice."""
+        """Give the unused numbers back to the server, so that the next program continues with them.
+
+        Each range is forgotten before it is sent, so none is ever given back twice.
+        """
         with self._lock, contextlib.suppress(NoAnswer):
             while self._prefixes:
                 prefix, (ranges, asker) = self._prefixes.popitem()

@@ -1,4 +1,9 @@
-"""A client's view of one server node: its pool of connections, and whether and how fast it responds."""
+"""A client's view of one server node: its pool of connections, and whether and how fast it responds.
+
+`Node.send` sends a `Call` to that one node and returns a `Reply`, or raises `NoAnswer`. Choosing among nodes and
+failing over are left to `router.py`. A node's *ticket* is the prefix that it issues for the request ids of writes
+(`writes.py`).
+"""
 
 from __future__ import annotations
 
@@ -40,7 +45,7 @@ class Call:
     more_ms: int = 0  # how much longer than the client's timeout the response may take
     streams: bool = False
     tells_ticket: bool = False  # the response has the node's ticket, if the node takes request ids
-    document_id: str = ""  # of a sharded database, the node that has this document is tried first
+    document_id: str = ""  # In a sharded database, the node that has this document is tried first.
 
 
 @dataclass(slots=True)
@@ -56,7 +61,9 @@ class Reply:
         return msgspec.json.decode(self.body)
 
     def error(self) -> PynoriError:
-        """The error that the server has raised, as far as it tells."""
+        """Return the exception that the server has raised, rebuilt from the code, message and fields of this
+        response.
+        """
         try:
             error_json = msgspec.json.decode(self.body, type=dict[str, Any])
         except (msgspec.DecodeError, UnicodeDecodeError):
@@ -115,7 +122,7 @@ class Node:
                 reply = Reply(*connection.ask(call.method, call.path, call.body, fields), b"")
                 if call.streams and reply.status == 200:
                     reply.pieces = self._pieces(connection)
-                    next(reply.pieces)  # from here on, its end closes the connection
+                    next(reply.pieces)  # Start the generator, so that closing it will close the connection.
                     return reply
                 reply.body = b"".join(connection.pieces())
                 if call.method != "HEAD":
@@ -131,7 +138,7 @@ class Node:
         return reply
 
     def dial(self, host: str, port: int, timeout_ms: int) -> socket.socket:
-        """A connection to another address of this node, with the same TLS. Raises: OSError."""
+        """Open a connection to another address of this node, with the same TLS settings. Raises OSError."""
         return dial_blocking(Address(self._address.scheme, host, port), timeout_ms, self._tls)
 
     @property
@@ -149,6 +156,7 @@ class Node:
         return connection.socket
 
     def _connection(self, timeout_ms: int) -> Connection:
+        """Return an idle connection that is still open, or a new one. Raises NoAnswer if the node cannot be reached."""
         while connection := self._idle.take():
             readable = select.poll()
             readable.register(connection.socket, select.POLLIN)
@@ -162,6 +170,7 @@ class Node:
         return Connection(connected, self._address, self._tls)
 
     def _pieces(self, connection: Connection) -> Generator[bytes, None, None]:
+        """Yield the body of a streamed response, and then close the connection. `send` takes the first, empty piece."""
         with contextlib.closing(connection):
             yield b""
             try:

@@ -1,4 +1,10 @@
-"""Implements `Operations` for a database on a server or a cluster, over HTTP. It also restores such a database."""
+"""Implements `Operations` for a database on a server or a cluster, over HTTP. It also restores such a database.
+
+`Operations` (in `api/backend.py`) is what a backend offers apart from reading and writing documents: changes by query,
+configuration, the state of indexes, conflicts, counters, attachments, revisions, time series, subscriptions and
+backups. Most methods are one request. For long work, the server starts an *operation* and responds with its id, and the
+client polls that node until the operation has ended.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +75,7 @@ class ServerOperations:
                 self._changed()
 
     def write(self, command: dict[str, Any], unique: str = "") -> dict[str, Any]:
-        """Send one command of a batch, exactly once; returns its result. unique: as for `writes.write`."""
+        """Send one command as a batch, exactly once, and return its result. `unique` is as for `writes.write`."""
         self._router.check_open()
         try:
             (result,) = writes.write(self._router, self._name, [command], None, unique)
@@ -83,6 +89,10 @@ class ServerOperations:
         return self._operate_on_node(call)[0]
 
     def _operate_on_node(self, call: Call) -> tuple[dict[str, Any], Node]:
+        """Start an operation, wait for it, and return its result and its node.
+
+        Raises OutcomeNotKnown if the node fails after the operation may have begun.
+        """
         node = None
         try:
             reply, node = self._router.send(call, is_once=True)
@@ -255,7 +265,10 @@ def _time_text(time_ms: int) -> str:
 
 
 def _result_of(node: Node, started: Reply, operations: str, options: Options) -> dict[str, Any]:
-    """Wait for an operation of a node. Raises: its error, NoAnswer."""
+    """Poll a node until the operation that `started` names has ended, and return its result.
+
+    `operations` is the path of the node's or the database's operations. Raises the operation's error, or NoAnswer.
+    """
     call = Call("GET", with_query(f"{operations}/state", id=started.json()["OperationId"]))
     backoff = Backoff(first_ms=2, longest_ms=limits.BACKUP_POLL_MS)
     while (state := _checked(node.send(call, options.timeout_ms)).json())["Status"] == "InProgress":
@@ -275,7 +288,7 @@ def _checked(reply: Reply) -> Reply:
 
 
 def restore_on_server(backups: str, url: str, options: Options) -> None:
-    """See `pynori.restore`."""
+    """Have a server restore a database from one of its folders. `pynori.restore` describes the arguments."""
     (address, *_), name = read_addresses([url])
     node, key = Node(address, tls_for(address, options)), options.database_key
     if key is not None and not address.is_secure:

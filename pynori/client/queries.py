@@ -1,4 +1,4 @@
-"""Queries: a text with parameters, and an answer with documents as dictionaries."""
+"""Runs an RQL query through an `HttpClient`, and returns its results as dictionaries."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from pynori.client.http import HttpClient, database_path
 
 
 class QueryAnswer(msgspec.Struct, rename="pascal"):
-    """The fields that are used of a server's answer to a query."""
+    """Those fields of a server's response to a query that callers use."""
 
     results: list[dict[str, Any]]
     total_results: int
@@ -26,6 +26,6 @@ _decode = msgspec.json.Decoder(QueryAnswer).decode
 def query(
     client: HttpClient, database: str, text: str, parameters: dict[str, Any] | None = None, *, wait: bool = False
 ) -> QueryAnswer:
-    """Ask a database. wait: the answer comes when the index has all documents. Raises: as `HttpClient.request`."""
+    """Run a query. With `wait`, the server first lets the index catch up. Raises the errors of `HttpClient.request`."""
     body = _encode({"Query": text, "QueryParameters": parameters or {}, "WaitForNonStaleResults": wait})
     return _decode(client.request("POST", database_path(database, "/queries"), body))

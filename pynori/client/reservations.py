@@ -1,9 +1,17 @@
-"""Keeps unique values unique across the nodes of a cluster, each of which takes writes by itself.
+"""Keeps the values of unique fields unique across the nodes of a cluster, each of which takes writes by itself.
 
-A client reserves the values that it writes, as compare-exchange values on which the cluster agrees. Then it asks its
-node who has them, writes, and notes the change vector of that write in the reservations. The next client's node may
-lack that write: then the value counts as taken. A reservation whose client has died ends with its lease. All of
-them expire when replication has long brought their writes to every node.
+A query on one node is not enough, because another node may be writing the same value, or may have written it without
+having replicated it yet. So each value gets a *reservation*, which is a compare-exchange value on which the whole
+cluster agrees. A client writes in four steps:
+
+1. It reserves all unique values of its transaction. The reservations have a *lease*, and other clients wait until they
+   are released or the lease ends, which covers a client that has died.
+2. It queries its node for documents that already have the values. If a reservation names an earlier write that this
+   node lacks, the value counts as taken.
+3. It writes the transaction.
+4. It releases the reservations, and records in them the id and the change vector of its write.
+
+Reservations expire after a time in which replication has long brought their writes to every node.
 """
 
 from __future__ import annotations
@@ -36,9 +44,11 @@ _clock = SystemClock()
 
 
 class Reservation(msgspec.Struct, rename="pascal"):
+    """The compare-exchange value that is stored for one unique value."""
+
     id: str = ""  # of the document that was last written with the value
     change_vector: str = ""  # of that write
-    until: float = 0  # a client is writing the value, at most until then; seconds since 1970
+    until: float = 0  # The end of the lease of the client that is writing the value, in seconds since 1970.
 
 
 def write_unique(
@@ -48,7 +58,10 @@ def write_unique(
     transaction: Transaction,
     write: Callable[[], list[ReceivedResult]],
 ) -> list[ReceivedResult]:
-    """Raises: DuplicateValue, and what `write` raises."""
+    """Reserve and check the unique values of a transaction, then call `write` and return its results.
+
+    Raises DuplicateValue if another document has one of the values, and whatever `write` raises.
+    """
     claims = unique.claims_of(backend, rules, transaction)
     if not claims:
         return write()
@@ -79,21 +92,31 @@ def write_unique(
         after = {key: Reservation(each.id, each.change_vector) for key, each in owners.items()}
         return results
     except (OutcomeNotKnown, TimeoutExpired):
-        after = {}  # the lease gives the write time to show
+        after = {}  # The write may be stored. Keep the lease, which gives it time to become visible.
         raise
     finally:
-        with contextlib.suppress(PynoriError):  # then the lease ends it
+        with contextlib.suppress(PynoriError):  # If the release fails, the leases run out by themselves.
             exchange.put({key: (index, each) for key, each in after.items()})
 
 
 class _Exchange:
+    """Reads and writes the reservations of one transaction.
+
+    The *index* of a compare-exchange value is its version. A change names the index that it expects, and 0 means that
+    the value must not exist.
+    """
+
     def __init__(self, router: Router, database: str) -> None:
         self._router = router
         self._database = database
         self._leased_at_ms = 0.0
 
     def reserve(self, keys: list[str]) -> tuple[dict[str, Reservation], int]:
-        """All or none, so that clients cannot wait for each other. Returns what they were, and their new index."""
+        """Reserve all keys at once, and return their earlier reservations and their new index.
+
+        Taking all or none keeps clients from deadlocking. Raises RequestTimeout if another client holds one for too
+        long.
+        """
         options = self._router.options
         deadline_ms = _clock.monotonic_ms() + options.timeout_ms
         backoff = Backoff(first_ms=2, longest_ms=limits.TRANSACTION_PAUSE_MS_MAX)
@@ -135,7 +158,10 @@ class _Exchange:
         return found
 
     def put(self, values: dict[str, tuple[int, Reservation]]) -> int:
-        """Replace the values that have these indexes, and delete the empty ones; returns their new index."""
+        """Store reservations, each given with the index that it must still have, and return their new index.
+
+        A reservation with neither a lease nor an id is deleted.
+        """
         ending = {
             "@metadata": {"@expires": wire_time(_clock.now() + timedelta(seconds=limits.UNIQUE_RESERVATION_KEPT_S))}
         }
@@ -152,17 +178,20 @@ class _Exchange:
 
 
 class _Checker:
-    """Sends the queries for the owners of values, and takes only the response of a node that has the earlier writes."""
+    """Sends the queries that look for documents with the unique values.
+
+    It accepts a response only from a node that has the writes which the earlier reservations name.
+    """
 
     def __init__(
         self, router: Router, database: str, earlier: dict[str, Reservation], refuse: Callable[[str], NoReturn]
     ) -> None:
-        """refuse: is called with the key of a reservation whose write the node lacks."""
+        """`refuse` is called with the key of a reservation whose write the node lacks, and must raise."""
         self._router = router
         self._database = database
         self._earlier = earlier
         self._refuse = refuse
-        self._node: Node | None = None  # that is known to have them
+        self._node: Node | None = None  # The node that is known to have those writes.
 
     def ask(self, query: bytes) -> bytes:
         """Return the response to a query. The router may change nodes at any time, as it does in a resharding."""
@@ -180,7 +209,7 @@ class _Checker:
                 raise RequestTimeout("requests changed nodes while a unique value was being checked. Retry the write.")
 
     def _check_node(self) -> Node:
-        """Return the node that takes requests now, and refuse the write unless that has the earlier ones."""
+        """Return the node that takes requests now. Refuse the write unless that node has the earlier writes."""
         reply, node = self._router.send(Call("GET", database_path(self._database, "/stats", {"clusterWide": "true"})))
         statistics = reply.json()
         has = counts_of(statistics["DatabaseChangeVector"] or "")

@@ -1,10 +1,17 @@
-"""Chooses the node for each request, and the next one when it fails.
+"""Chooses the node for each request of a client, and fails over to the next node.
 
-Requests go to the first node of the topology that has not failed, or reads are balanced. Nodes that are known to have
-this client's writes come first: so it reads them, and is never in conflict with itself while such a node answers. While
-a node has failed, or reads are balanced, a thread probes the nodes.
+The *topology* lists the nodes of the database. A request goes to the first of them that has not failed, the *preferred*
+node. If the options or the server's configuration ask for it, reads are instead *balanced* over the nodes, in turn or
+by response time.
 
-In a sharded database all nodes use the same instance of a shard, so none is behind, and reads are not balanced.
+Replication is asynchronous, so the router tracks the change vectors of this client's writes, and tries first the nodes
+that are known to have them. As long as such a node responds, the client reads its own writes and never conflicts with
+itself.
+
+While a node has failed, or while reads are balanced, a background thread *probes* the nodes, to learn whether they
+respond, how fast, and which writes they have.
+
+In a sharded database all nodes use the same instance of a shard, so no node is behind, and reads are not balanced.
 """
 
 from __future__ import annotations
@@ -49,7 +56,7 @@ _now_ms = SystemClock().monotonic_ms
 
 
 class Router:
-    """The nodes of one database. Any thread may send. Raises: as `Discovery.first`."""
+    """Routes the requests for one database. Any thread may send. Creating it raises the errors of `Discovery.first`."""
 
     def __init__(self, given: list[Address], name: str, options: Options) -> None:
         self.nodes: list[Node] = []
@@ -88,16 +95,16 @@ class Router:
         fields: Mapping[str, str] | None = None,
         document_id: str = "",
     ) -> tuple[Reply, Node]:
-        """Try the nodes in order, and return the first successful response with its node.
+        """Try the nodes in order, and return the first successful response with its node. A 404 counts as successful.
 
-        A 404 counts as successful.
+        - `call` is the request, or a function that makes the request for a given node.
+        - `is_balanced` lets the request go to another node than the preferred one, if reads are balanced.
+        - `is_once` forbids trying a second node after one may have carried the request out. NoAnswer is raised then.
+        - `writes` says that the request changes something, and that repeating it is safe. Once an attempt may have
+          arrived, any failure is raised as OutcomeNotKnown, because every other error means that nothing has changed.
+        - `document_id` takes the place of `Call.document_id` when `call` is a function.
 
-        call: the request, or what makes it for a node.
-        is_once: the call must not reach a second node after one may have carried it out.
-        writes: the call changes something, and may be repeated. Once an attempt may have arrived, a failure is
-            OutcomeNotKnown, because every other error says that nothing has changed.
-        document_id: as that of a Call, for one that is yet to be made.
-        Raises: the server's error; NodesNotReachable; NoAnswer for such a call.
+        Raises the server's error, or NodesNotReachable.
         """
         if not writes:
             return self._send_to_first(call, is_balanced, is_once, fields, document_id, [])
@@ -153,7 +160,11 @@ class Router:
     def _exchange_with_shard(
         self, node: Node, shard: Shard | None, call: Call, fields: Mapping[str, str]
     ) -> Reply | None:
-        """Send a call under the name of its shard, if that is on this node. None: nothing was done."""
+        """Send a call directly to its shard, if `node` is that shard's node.
+
+        Return None if it is not, or if the shard refuses. Nothing was done then, and the caller addresses the whole
+        database.
+        """
         if shard is None or shard.node is not node:
             return None
         path = database_path(shard.name, call.path.removeprefix(database_path(self._name, "")))
@@ -192,6 +203,7 @@ class Router:
         return reply
 
     def _follow(self, topology: Topology) -> None:
+        """Adopt a topology, and keep what is known about the nodes that remain in it."""
         with self._lock:
             known = {node.url: node for node in self.nodes}
             nodes = []
@@ -204,6 +216,7 @@ class Router:
             self._shards = ShardTable(topology.shards, by_url) if topology.shards else None
 
     def _configure(self, node: Node) -> None:
+        """Fetch the client configuration from a node, and adopt its setting for the balancing of reads."""
         reply = node.send(Call("GET", database_path(self._name, "/configuration/client")), self.options.timeout_ms)
         if reply.status == 200:
             response_json = reply.json()
@@ -243,7 +256,10 @@ class Router:
                 self._follow(topology)
 
     def _return_to_preferred(self) -> None:
-        """Now and then, wait a moment for the preferred node to get what this client has written to another."""
+        """Now and then, wait briefly for the preferred node to get what this client has written to another node.
+
+        A client that keeps writing would otherwise never go back, since the preferred node would always be behind.
+        """
         node = self.preferred()
         if len(self.nodes) == 1 or node.has_failed or _now_ms() < self._next_return_ms:
             return
@@ -283,7 +299,10 @@ class Router:
             node.has = merged(node.has, counts)
 
     def known_versions(self) -> Counts:
-        """A vector that covers most versions that exist now, and none that is written later. Raises: as `send`."""
+        """Return a change vector that covers most versions that exist now, and none that is written later.
+
+        After a lost response, it tells which documents are certainly older than the write. Raises the errors of `send`.
+        """
         if _now_ms() >= self._existing_due_ms and self._shards is None:  # a write must not depend on all shards
             self._existing = _counts_in(self.send(self._statistics)[0])
             self._existing_due_ms = _now_ms() + limits.KNOWN_VECTOR_AGE_MS_MAX
@@ -319,7 +338,7 @@ class Router:
                     self._probe(node)
 
     def _probe(self, node: Node) -> None:
-        """Learn whether a node answers, how fast, and what it has."""
+        """Learn whether a node responds, how fast, and which writes it has."""
         began_ms = _now_ms()
         timeout_ms = min(self.options.timeout_ms, limits.NODE_CONNECT_MS)
         try:
@@ -332,7 +351,11 @@ class Router:
             node.has, node.has_failed = merged(node.has, has), False
 
     def _ask_vector(self, node: Node, timeout_ms: int) -> Counts:
-        """A node of a sharded database has no vector, and is sound even while some shard is down."""
+        """Return a node's change vector.
+
+        A node of a sharded database has none, and counts as healthy even while a shard is down. It is only asked for
+        the topology, and the result is empty.
+        """
         if self._shards is None:
             return _counts_in(node.send(self._statistics, timeout_ms))
         if node.send(Call("GET", with_query("/topology", name=self._name)), timeout_ms).status != 200:

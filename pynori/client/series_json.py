@@ -1,4 +1,4 @@
-"""Time series as JSON entries, for servers of a release that takes no arrays."""
+"""Converts time series between packed arrays and JSON entries, for older servers that support only the entries."""
 
 from __future__ import annotations
 
@@ -20,6 +20,7 @@ class _Range(msgspec.Struct, rename="pascal"):
 
 
 def entries_of(times: bytes, values: bytes, tag: str | None) -> list[Entry]:
+    """Return the JSON entries for packed arrays of times and values."""
     moments = (numpy.frombuffer(times, "<i8") + TIME_MIN_MS).view("M8[ms]")
     rows = numpy.frombuffer(values, "<f8").reshape(len(moments), -1)
     if not numpy.isfinite(rows).all():
@@ -29,7 +30,7 @@ def entries_of(times: bytes, values: bytes, tag: str | None) -> list[Entry]:
 
 
 def arrays_of(body: bytes) -> SeriesArrays:
-    """body: the response to `GET /timeseries`."""
+    """Return the packed arrays for the body of a JSON response to `GET /timeseries`."""
     entries = msgspec.json.decode(body, type=_Range).entries
     width = max((len(each.values) for each in entries), default=0)
     rows = numpy.array([each.values + [numpy.nan] * (width - len(each.values)) for each in entries], "<f8")

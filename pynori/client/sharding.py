@@ -1,7 +1,8 @@
-"""Which node prefers each document of a sharded database.
+"""Tells a client which shard holds a document of a sharded database, and which node serves that shard.
 
-Every node serves every request, so this only saves work. If the table is outdated, the shard refuses the request, which
-then goes to the whole database.
+A document's id hashes to a *bucket*, and the topology lists the ranges of buckets of each shard. Every node can serve
+every request, so going straight to the shard's node only saves work. If the table is outdated, the shard refuses the
+request, and the router then sends it to the whole database.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class ListedShard(msgspec.Struct, rename="pascal"):
 @dataclass(slots=True)
 class Shard:
     number: int
-    name: str  # of its group, under which its node serves it with the least work
+    name: str  # The shard's own database name, such as `shop$0`. A request to it is the least work for its node.
     node: Node | None
     ticket: str | None = None  # as `Node.ticket`, of the instance that serves the shard
 
@@ -36,7 +37,7 @@ class ShardTable:
     """The shards of one topology. Any thread may use it."""
 
     def __init__(self, listed: Sequence[ListedShard], nodes: Mapping[str, Node]) -> None:
-        """nodes: by their URLs in the topology."""
+        """`nodes` maps the URLs in the topology to their nodes."""
         from pynori_core.documents import id_bucket  # a client of an unsharded database starts without the engine
 
         self._bucket_of = id_bucket

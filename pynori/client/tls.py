@@ -1,4 +1,8 @@
-"""The TLS and the token of a client, from its keywords or the environment. PEM files need no extra."""
+"""Builds the TLS settings of a client: its certificate or API token, and the authorities that it trusts.
+
+Each comes from a keyword of `pynori.open`, or else from an environment variable. The standard library reads PEM files.
+Other formats, such as PFX, need the optional dependencies of the extra `security`.
+"""
 
 from __future__ import annotations
 
@@ -15,17 +19,23 @@ from pynori.security.files import pem_blocks, read_file, unwrapped
 
 
 def variable_of(keyword: str) -> str:
-    """The variable of the environment that stands in for a keyword."""
+    """Return the name of the environment variable that is read when a keyword is not given."""
     return f"PYNORI_CLIENT_{keyword.upper()}"
 
 
 def client_tls(options: Options) -> ClientTls:
-    """Raises: InvalidArgument, which names the file and the cause; BadRequest for a PFX without the extra."""
+    """Return the TLS settings, with the token if there is one.
+
+    Raises InvalidArgument, which names the file and the cause, or BadRequest for a PFX file without the extra.
+    """
     return _tls(options, token_of(options))
 
 
 def tls_without_token(options: Options) -> ClientTls:
-    """Return the TLS for a server that is not Pynori. It could use a token that it got, but not a certificate."""
+    """Return the TLS settings for a server that is not Pynori.
+
+    No token is sent, because that server could use it to pose as the client. It cannot do that with a certificate.
+    """
     return _tls(options, "")
 
 
@@ -39,7 +49,10 @@ def _tls(options: Options, token: str) -> ClientTls:
 
 
 def token_of(options: Options) -> str:
-    """Return the token to send, or "". Keywords go before the environment, where a token goes first."""
+    """Return the token to send, or "" for none.
+
+    Keywords take precedence over the environment. If that has both a token and a certificate, the token is used.
+    """
     if options.certificate:
         if options.token:
             raise InvalidArgument("a client needs either a certificate or a token, got both")
@@ -52,7 +65,7 @@ def token_of(options: Options) -> str:
 
 def _certificate_context(options: Options) -> ssl.SSLContext:
     certificate = _path(options, "certificate")
-    # The key of the environment belongs to the certificate of the environment.
+    # A key in the environment is only for the certificate in the environment, not for one given by keyword.
     key = None if options.certificate and not options.certificate_key else _path(options, "certificate_key")
     password = options.certificate_password or os.environ.get(variable_of("certificate_password"))
     if certificate is None and key is not None:
@@ -68,6 +81,7 @@ def _path(options: Options, keyword: str) -> Path | None:
 
 
 def _showing(certificate: Path, key: Path | None, password: str | None) -> ssl.SSLContext:
+    """Return a TLS context that presents a client certificate. Try the standard library first, and then the extra."""
     contents = [unwrapped(read_file(path)) for path in (certificate, key) if path is not None]
     try:
         return new_context(b"".join(block.text for data in contents for block in pem_blocks(data)), password)

@@ -1,14 +1,20 @@
-"""Writes a transaction to a server exactly once, also when the response is lost.
+"""Writes a transaction to a server exactly once, even if the response is lost.
 
-A write has a request id, under which its node keeps the result (`pynori/documents/receipts.py`). After a lost response
-the nodes are asked for the outcome. One that has the result repeats it. If the node that got the write has not applied
-it, it never will, and the write is sent again under a new id.
+A client that gets no response cannot simply send the write again, because the first attempt may have been stored. There
+are two ways to find out.
 
-When no node knows, puts and deletes have a second way: their documents are read on the next node. If they show the
-write, it is done. If all of them are older than the write, it is sent again, and expects their change vectors. After a
-timeout it is not, for the node may still run it. Equal content does not prove a write that expects a change vector, for
-two clients may count to the same number. So such a write carries a random `@write-id`. That also keeps replication from
-taking two of them for the same write.
+By request id. Each write has a request id, under which its node keeps the result (`pynori/documents/receipts.py`). The
+client asks the nodes for the outcome of that id. A node that has the result repeats it. If the node that got the write
+says that it has not applied it, it never will, and the write is sent again under a new id.
+
+By reading the documents. If no node knows the outcome, and the write has only puts and deletes, the client reads those
+documents on the next node. If they show the write, it is done. If all of them are older than the write, it is sent
+again, and now expects their change vectors. It is not sent again after a timeout, because the first node may still run
+it.
+
+Equal content does not prove that a conditional write was stored: two clients may both have raised a number from 4 to 5.
+A put that expects a change vector therefore carries a random `@write-id` in its metadata. That also keeps replication
+from taking two such puts for the same write.
 """
 
 from __future__ import annotations
@@ -63,7 +69,7 @@ Send = Callable[[list[Command]], list[ReceivedResult]]
 
 @dataclass(slots=True)
 class _Lost(Exception):
-    """A write without a response, and what is known of it."""
+    """Raised for a write that got no response. It holds what is known about that attempt."""
 
     node: Node
     call: Call
@@ -92,13 +98,14 @@ def write(
     """
     if checks and len(checks) == len(given) == 1 and isinstance(put := given[0], Command):
         given, checks = _with_own_check(put, checks)
-    # A dict is any other command of a batch, as it is sent. Only its request id can tell what became of it.
+    # A dict is a command other than a put or a delete, in its wire form. Only the request id can tell its outcome.
     read_ids = {folded(id) for id, change_vector in checks.items() if change_vector} if checks else ()
     commands: list[Any] = [
         _marked(with_whole_id(command), read_ids) if isinstance(command, Command) else command for command in given
     ]
     known, send = router.known_versions(), partial(_send, router, database, checks, unique)
-    can_be_read = not (checks and any(checks.values()))  # no document shows that another was unchanged
+    # Reading cannot show whether a checked document was unchanged at the time of the write.
+    can_be_read = not (checks and any(checks.values()))
     for _ in range(limits.WRITE_TRIES_MAX + 1):
         try:
             return send(commands)
@@ -110,16 +117,20 @@ def write(
 
 
 def _with_own_check(command: Command, checks: dict[str, str]) -> tuple[list[Command], dict[str, str]]:
-    """Let a lone put expect the version that is checked for its document, so that reading that shows its outcome."""
+    """Turn the check of a lone put's own document into the put's expected change vector.
+
+    The meaning is the same, but reading the document can then show the outcome of the write.
+    """
     if command.body is None or command.expected is not None or not checks.get(command.id):
         return [command], checks
     return [msgspec.structs.replace(command, expected=checks[command.id])], {}
 
 
 def await_replicas(router: Router, database: str, node: Node | None = None) -> None:
-    """Wait until the replicas have all that a node has, if the options ask for replicas. Raises: TimeoutExpired.
+    """Wait until the replicas have all writes of a node, if the options ask for replicas. Raises TimeoutExpired.
 
-    `node` is the one that has taken a write; by default, the one that requests go to. No other can confirm for it.
+    `node` is the one that has taken the write, since no other can confirm it. The default is the node that requests go
+    to. The request is an empty batch with the options for waiting.
     """
     if not router.options.wait_for_replicas:
         return
@@ -202,7 +213,8 @@ def _by_documents(
 ) -> list[ReceivedResult] | None:
     """Return the results if the documents show the write, or if it can safely be sent again; otherwise None."""
     for _ in range(limits.WRITE_TRIES_MAX):
-        # In this order, a first try that arrives meanwhile is either shown or makes the next one fail.
+        # Read the versions before the documents. If the first attempt arrives meanwhile, the documents then either show
+        # it, or it makes the second attempt fail.
         again = None if lost.is_pending or lost.is_stored else _guarded(router, database, commands, known)
         results = _shown(router, database, commands)
         if results and router.options.wait_for_replicas:
@@ -340,7 +352,11 @@ def _result(result_json: dict[str, Any]) -> ReceivedResult:
 
 
 def _shown(router: Router, database: str, commands: list[Command]) -> list[ReceivedResult] | None:
-    """The results, if the documents show that the commands were written."""
+    """Read the documents, and return the results of the commands if they show that the write is stored.
+
+    One put with its `@write-id` is proof. Without one, no command may expect a change vector, and all documents must be
+    as the commands would leave them. Otherwise the result is None.
+    """
     last = {folded(each.id): each for each in commands}
     ids = msgspec.json.encode({"Ids": [each.id for each in last.values()]})
     reply, node = router.send(Call("POST", database_path(database, "/docs"), ids))
