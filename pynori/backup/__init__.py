@@ -1,1 +1,4 @@
-"""Backups: their files and chains, where they lie, when they are made, and how a database comes back from them."""
+"""Backups: their files, their destinations, their schedule, and restoring a database from them.
+
+A *chain* is a full backup with the incremental backups that follow it. FORMAT.md describes the files.
+"""

@@ -1,6 +1,12 @@
-"""All that a backup holds beside rows, cut into blocks. A file leaves out the blocks that its predecessor has listed.
+"""Serializes the contents of a backup other than its rows, in *blocks* that incremental backups can share.
 
-Keys decide where a block ends, so a changed, new or deleted entry changes one block and does not shift the others.
+These contents are the bitmaps that say which rows are live, the storage trees `collections` and `database`, the
+database record, the identities and the compare-exchange values. A file's summary lists the digests of all its blocks,
+but the file omits those that its predecessor has listed too.
+
+Sorted entries are cut into blocks after each key whose hash is a multiple of a constant, or when a block is full. Since
+the boundaries depend on keys and not on positions, a changed, new or deleted entry changes one block and does not shift
+the others.
 """
 
 from __future__ import annotations
@@ -22,14 +28,14 @@ from pynori.documents import receipts
 from pynori.security.keys import Key
 
 DIGEST_SIZE_BYTES: Final = 12
-NUMBER: Final = struct.Struct("<Q")  # begins a bitmap, and each row
+NUMBER: Final = struct.Struct("<Q")  # A bitmap's block begins with its number in this form, and each row with its etag.
 
 Entries = list[tuple[bytes, bytes]]
 read_entries = msgspec.msgpack.Decoder(Entries).decode
 
 
 class Definition(msgspec.Struct):
-    """The block RECORD."""
+    """The content of the block of type RECORD: the database record, and where the database was served."""
 
     record: dict[str, Any] = {}
     cluster_commands: int = 0
@@ -37,7 +43,9 @@ class Definition(msgspec.Struct):
 
 
 def blocks_of(moment: Moment) -> Iterator[tuple[Piece, bytes]]:
-    """All blocks. The snapshot is closed as soon as it has been read."""
+    """Yield all blocks of a database, each with its type. The moment's snapshot is closed as soon as it has
+    been read.
+    """
     number = -1
     while found := backup_bitmap(moment.snapshot, number + 1):
         number, bitmap = found
@@ -49,23 +57,29 @@ def blocks_of(moment: Moment) -> Iterator[tuple[Piece, bytes]]:
 
 
 def agreed_blocks(moment: Moment) -> Iterator[tuple[Piece, bytes]]:
-    """Yield the blocks of what the cluster keeps of a database."""
+    """Yield the blocks of a database's state in the cluster: its record, identities and compare-exchange values."""
     yield Piece.RECORD, msgspec.json.encode(Definition(moment.record, moment.cluster_commands, moment.origin))
     yield from _cut(Piece.IDENTITIES, sorted((name.encode(), b"%d" % last) for name, last in moment.identities.items()))
     yield from _cut(Piece.VALUES, moment.values)
 
 
 def digest_of(piece: Piece, plain: bytes, key: Key | None) -> bytes:
-    """key: of the file. Its summary lists digests in the clear, and they must not confirm a guess."""
+    """Return the digest of a block. `key` is the file's encryption key, or None.
+
+    A summary is never encrypted, so the digests of an encrypted file are keyed. Otherwise they could confirm a guess at
+    the content.
+    """
     secret = b"" if key is None else key.derive("pynori backup blocks")
     return blake2b(plain, digest_size=DIGEST_SIZE_BYTES, key=secret, person=bytes([piece])).digest()
 
 
 def digests_in(listed: bytes) -> set[bytes]:
+    """Split the concatenated digests of `Summary.blocks`."""
     return {listed[offset : offset + DIGEST_SIZE_BYTES] for offset in range(0, len(listed), DIGEST_SIZE_BYTES)}
 
 
 def _records(snapshot: DocumentSnapshot, of_collections: bool) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the entries of the tree `collections` or `database` in key order, without the receipts of requests."""
     start = b"\0"
     while found := backup_records(snapshot, of_collections, start, limits.BACKUP_BLOCK_ENTRIES):
         yield from (each for each in found if not each[0].startswith(receipts.PREFIX))
@@ -73,6 +87,7 @@ def _records(snapshot: DocumentSnapshot, of_collections: bool) -> Iterator[tuple
 
 
 def _cut(piece: Piece, entries: Iterable[tuple[bytes, bytes]]) -> Iterator[tuple[Piece, bytes]]:
+    """Group sorted entries into blocks, as the module's docstring describes."""
     block: Entries = []
     size_bytes = 0
     for key, value in entries:

@@ -1,4 +1,8 @@
-"""Work that may take hours: how it is ended, and a thread for it that belongs to no pool."""
+"""Runs blocking work that may take hours, such as a backup, in a thread of its own, and lets it be cancelled.
+
+The thread belongs to no pool, so the work does not keep shorter work waiting. A thread cannot be interrupted, so the
+work is given a *check*: a function that it calls between its steps, and that raises an exception to end it.
+"""
 
 from __future__ import annotations
 
@@ -17,11 +21,14 @@ CHECK_S = 0.1  # between two checks of a thread that waits for the event loop
 
 
 def go_on() -> None:
-    """The check that never ends the work."""
+    """Do nothing. This is the default check, which never ends the work."""
 
 
 async def in_own_thread(work: Callable[[Check], T], check: Check = go_on, nice: int = 0) -> T:
-    """When this call is cancelled, it ends the work at its next check, and waits for that."""
+    """Call `work` with a check in a new thread, and return its result. `nice` lowers the thread's priority.
+
+    If this coroutine is cancelled, the work ends at its next check, and the coroutine waits for that.
+    """
     is_cancelled = threading.Event()
 
     def checked() -> None:

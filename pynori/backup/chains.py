@@ -1,4 +1,12 @@
-"""Finds backups at a destination: the points to restore to, and the files that one of them needs. All of it blocks."""
+"""Finds the backups at a destination, and the files that are needed to restore one of them. All functions block.
+
+A *chain* is a full backup and the incremental backups that continue it, all in one folder. Each file is a *restore
+point*, which needs all files back to the full backup. Each file ends with a *summary*, which names its predecessor and
+can be read without the key (`files.py`).
+
+A backup is *in doubt* if it may not hold the database's latest state, for example because its node was cut off from the
+cluster. Such a backup is restored only if the user names its file.
+"""
 
 from __future__ import annotations
 
@@ -22,9 +30,10 @@ WITHOUT_MAJORITY: Final = "its node was cut off from the majority of the cluster
 
 
 class RestorePoint(msgspec.Struct, frozen=True, rename="pascal"):
-    """One backup, as `/admin/restore/points` tells it."""
+    """One backup, in the form in which `/admin/restore/points` lists it."""
 
-    date_time: datetime  # the moment that it holds; of RavenDB's files and of damaged ones the time in the name
+    # The time of the state that it holds. For RavenDB's files and damaged ones, this is the time in the file's name.
+    date_time: datetime
     location: str  # its folder
     file_name: str  # with the folder
     is_snapshot_restore: bool
@@ -35,11 +44,14 @@ class RestorePoint(msgspec.Struct, frozen=True, rename="pascal"):
     node_tag: str
     documents: int | None = None
     error: str | None = None  # why it cannot be restored, as far as the summaries tell
-    doubt: str | None = None  # why it is restored only when it is named
+    doubt: str | None = None  # Why it is in doubt, if it is.
 
 
 def read_summary(destination: Destination, path: str) -> Summary:
-    """The summary of a file, with the place that it has now. Raises: Corrupt, StorageFailed."""
+    """Read the summary of a file, and set its folder and name to those that the file has now.
+
+    Raises Corrupt or StorageFailed.
+    """
     folder, _, name = path.rpartition("/")
     with destination.read(path) as file:
         summary = FileReader(file, destination.address_of(path)).summary
@@ -47,7 +59,10 @@ def read_summary(destination: Destination, path: str) -> Summary:
 
 
 def newest_summary(destination: Destination, database_id: str) -> Summary | None:
-    """Of the newest backup of an instance; None: there is none, or a file of its chain is missing or unreadable."""
+    """Return the summary of the newest backup that the instance with this id has made.
+
+    Return None if there is none, or if a file of its chain is missing or unreadable.
+    """
     for chain in reversed(names.chains(destination.files())):
         links = _Links(destination, chain)
         with contextlib.suppress(Corrupt, Archived):
@@ -57,7 +72,9 @@ def newest_summary(destination: Destination, database_id: str) -> Summary | None
 
 
 def restore_points(destination: Destination) -> list[RestorePoint]:
-    """All backups in a folder and below it, newest first. Raises: BackupDoesNotExist."""
+    """Return all backups in a destination and its subfolders, newest first. Raises BackupDoesNotExist if there
+    is none.
+    """
     points: list[RestorePoint] = []
     for chain in _chains_at(destination):
         points += map(_Links(destination, chain).point, chain.files)
@@ -65,10 +82,10 @@ def restore_points(destination: Destination) -> list[RestorePoint]:
 
 
 def files_to_restore(destination: Destination, last: str = "") -> list[BackupFile]:
-    """A full backup and those that follow it, up to the file `last`.
+    """Return the files of a chain in order, from its full backup to the file named `last`.
 
-    "" stands for the newest file that is not in doubt, if there is only one chain.
-    Raises: BackupDoesNotExist, InvalidArgument, Corrupt.
+    If `last` is "", the destination must have only one chain, and the list ends with its newest file that is not in
+    doubt. Raises BackupDoesNotExist, InvalidArgument or Corrupt.
     """
     name = last.replace("\\", "/").rpartition("/")[2]
     if names.is_part(name):
@@ -91,7 +108,10 @@ def files_to_restore(destination: Destination, last: str = "") -> list[BackupFil
 
 
 def first_undoubted(points: list[RestorePoint]) -> RestorePoint:
-    """The default among some backups, newest first. Raises: InvalidArgument when all are in doubt."""
+    """Return the first backup that is not in doubt, of a list that has the newest first.
+
+    Raises InvalidArgument if all are in doubt.
+    """
     if found := next((each for each in points if not each.doubt), None):
         return found
     raise InvalidArgument(
@@ -101,6 +121,7 @@ def first_undoubted(points: list[RestorePoint]) -> RestorePoint:
 
 
 def only_one_shard(name: str) -> InvalidArgument:
+    """Return the error for an attempt to restore the file of a single shard as a database."""
     return InvalidArgument(
         f"{name} has only one shard of a sharded database. Restore the backup file beside it, which lists all shards."
     )
@@ -117,7 +138,7 @@ def _chains_at(destination: Destination) -> list[Chain]:
 
 
 class _Links:
-    """Which file of a folder continues which."""
+    """Works out which file of a chain continues which, and caches the summaries that it reads for that."""
 
     def __init__(self, destination: Destination, chain: Chain) -> None:
         self._destination = destination
@@ -132,15 +153,16 @@ class _Links:
         return self._summaries[file]
 
     def back_from(self, last: BackupFile) -> Iterator[BackupFile]:
+        """Yield `last` and then its predecessors, back to the full backup."""
         file: BackupFile | None = last
         while file is not None:
             yield file
             file = self._before(file)
 
     def _before(self, file: BackupFile) -> BackupFile | None:
-        """None: it is a full backup. Raises: Corrupt."""
+        """Return the file that this one continues, or None for a full backup. Raises Corrupt if the chain is broken."""
         address = self._destination.address_of(file.path)
-        if file.is_ravendb:  # its files do not name each other
+        if file.is_ravendb:  # RavenDB's files do not name their predecessors, so go by time.
             if file.kind != "incremental":
                 return None
             before = max((each for each in self._chain.files if each.is_ravendb and each < file), default=None)
@@ -175,7 +197,11 @@ class _Links:
                 raise Corrupt(f"the backup {summary.name} lacks shard {part.shard}: {part.name} is missing")
 
     def _doubt(self, summary: Summary) -> str | None:
-        """RavenDB's files are never in doubt: their names are in the local time of an unknown zone."""
+        """Return why one of Pynori's backups is in doubt, or None if it is not.
+
+        RavenDB's files are never in doubt, not even for a future date: their names are in the local time of an unknown
+        zone.
+        """
         if names.COPY_MARK in self._chain.marks:
             return "a restored copy made it while the original database was still making backups"
         if summary.made_at > SystemClock().now() + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX):
@@ -185,6 +211,7 @@ class _Links:
         return summary.doubt or None
 
     def _point(self, file: BackupFile) -> RestorePoint:
+        """Build the restore point of a file. Those of its predecessors must already be in `_points`."""
         address = self._destination.address_of(file.path)
         location = address.rpartition("/")[0]
         point = RestorePoint(

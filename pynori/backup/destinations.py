@@ -1,4 +1,8 @@
-"""Where backups lie: a folder of this machine, or a bucket, found by the address that somebody types."""
+"""The destinations of backups: a local folder (`Folder`), or a folder in an S3 bucket (`destinations_s3.py`).
+
+`destination_at` chooses one from an address that a user has typed. `Folder` writes each file under a temporary name,
+syncs it and then renames it, so a file with its final name is always complete.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +22,10 @@ __all__ = ["BUCKET_PREFIX", "Bucket", "Destination", "Entry", "Folder", "destina
 
 
 def destination_at(address: str | Path) -> Destination:
-    """The folder, or the `s3://BUCKET/FOLDER`, that somebody has typed. Raises: InvalidArgument.
+    """Return the destination for the path of a folder, or for `s3://BUCKET/FOLDER`. Raises InvalidArgument.
 
-    A bucket takes its keys from the environment, so a server never calls this with the text of a request.
+    A bucket takes its credentials from the environment. A server must therefore never call this with an address from a
+    request, or the caller would act with the server's credentials.
     """
     text = str(address)
     if text.lower().startswith(BUCKET_PREFIX):
@@ -32,7 +37,7 @@ def destination_at(address: str | Path) -> Destination:
 
 
 class Folder(Destination):
-    """A folder of this machine. The first write makes it."""
+    """A folder on this machine. It is created by the first write."""
 
     def __init__(self, path: str | Path) -> None:
         self.path = Path(path).absolute()
@@ -84,7 +89,7 @@ class Folder(Destination):
         with _failures("delete", path):
             path.unlink(missing_ok=True)
         if path.parent != self.path:
-            with contextlib.suppress(OSError):  # it holds more
+            with contextlib.suppress(OSError):  # The folder still has other files.
                 path.parent.rmdir()
 
     def delete_unfinished(self, folder: str) -> None:
@@ -105,6 +110,7 @@ def _make_folder(path: Path) -> None:
 
 @contextlib.contextmanager
 def _failures(verb: str, path: Path) -> Iterator[None]:
+    """Turn an OSError into StorageFailed or DiskFull, with a message that names the action and the path."""
     try:
         yield
     except FileExistsError as error:

@@ -1,7 +1,7 @@
-"""The blocking interface of all places where backups lie.
+"""The interface of a destination of backups, which a local folder and an S3 bucket implement. All methods block.
 
-A name is a path below the destination, with `/` between its parts. A file appears under its name only when it is whole
-and durable. Every failure of the disk or the network is a StorageFailed that names the file.
+A *name* is a path relative to the destination, with `/` between its parts. A file appears under its name only when it
+is complete and durable. Every failure of the disk or the network is raised as a StorageFailed that names the file.
 """
 
 from __future__ import annotations
@@ -36,15 +36,18 @@ class Destination(ABC):
 
     @abstractmethod
     def list(self, folder: str = "") -> list[Entry]:
-        """What lies directly in a folder, by name. A folder that does not exist is empty."""
+        """Return the files and folders directly in a folder, sorted by name. A folder that does not exist is empty."""
 
     @abstractmethod
     def read(self, name: str) -> BinaryIO:
-        """A buffered stream that can seek. The caller closes it."""
+        """Open a file as a buffered stream that can seek. The caller closes it."""
 
     @abstractmethod
     def write(self, name: str) -> contextlib.AbstractContextManager[BinaryIO]:
-        """A stream that cannot seek. The file appears when the block ends; an exception leaves nothing."""
+        """Return a context manager with a stream that cannot seek.
+
+        The file appears when the `with` block ends. After an exception, nothing is left.
+        """
 
     @abstractmethod
     def delete(self, name: str) -> None:
@@ -54,7 +57,7 @@ class Destination(ABC):
         """Delete what a killed writer has left in a folder. Nobody may be writing there."""
 
     def files(self, folder: str = "", depth: int = 1) -> dict[str, int]:
-        """The sizes of the files in a folder, and in `depth` levels of folders below it, by their names."""
+        """Return the size of each file by its name, for a folder and `depth` levels of folders below it."""
         sizes = {}
         for entry in self.list(folder):
             name = f"{folder}/{entry.name}" if folder else entry.name
@@ -65,19 +68,19 @@ class Destination(ABC):
         return sizes
 
     def address_of(self, name: str) -> str:
-        """The address of a file or a folder, for people."""
+        """Return the full address of a file or a folder, for use in messages."""
         return f"{str(self).rstrip('/')}/{name}" if name else str(self)
 
 
 def checked_name(name: str) -> str:
-    """Raises: InvalidArgument when a name could lead out of its destination."""
+    """Return the name unchanged, or raise InvalidArgument if it could lead out of its destination."""
     if name and ("\0" in name or any(part in ("", ".", "..") for part in name.split("/"))):
         raise InvalidArgument(f"a path must stay inside the backup destination, got {name[:200]!r}")
     return name
 
 
 class Sink(io.RawIOBase):
-    """A stream that hands what is written to a function, which takes all of it or raises."""
+    """A writable stream that passes its data to a function. The function must take all of it, or raise."""
 
     def __init__(self, take: Callable[[memoryview], object]) -> None:
         self._take = take

@@ -1,7 +1,11 @@
-"""A folder in a bucket of S3, or of a server that speaks its protocol, as a destination of backups.
+"""A destination of backups that is a folder in a bucket of S3, or of a server that speaks S3's protocol.
 
-Left to itself, obstore takes keys and an endpoint from the environment, then from the machine's metadata service.
-Whoever defines a task must not act with the server's rights, so a `Bucket` always states both, and needs keys.
+The library obstore makes the requests. Each runs in a thread of its own, so that a cancelled job need not wait for it.
+A file is read by range requests (`_Ranges`), and uploaded in parts while it is being written (`_Upload`).
+
+By default, obstore takes credentials and an endpoint from the environment, and then from the machine's metadata
+service. A user who defines a backup task must not act with the server's own rights, so a `Bucket` requires credentials
+in its settings, and always passes them and the endpoint explicitly.
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ _STATUS = re.compile(r"status code: (\d{3}[A-Za-z ]*)")
 _WANTS_CHECKSUM = re.compile(r"status code: 400.*(Content-MD5|x-amz-checksum)", re.DOTALL | re.IGNORECASE)
 _FAILED_ABORT = re.compile(r"performing DELETE \S*uploadId=")
 _ODD_KEY = re.compile(r"InvalidPath|Encountered object with invalid path")
-# The variables that a store overrides, or that mean nothing to it.
+# The environment variables that need not be hidden from obstore, because our options override them or it ignores them.
 _HARMLESS = re.compile(r"AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION|ENDPOINT.*|CA_BUNDLE)")
 _CONTROL = re.compile("[\0-\x1f\x7f]")
 _environment_lock = threading.Lock()
@@ -60,7 +64,10 @@ class _Settings(msgspec.Struct, rename="pascal"):
 
 
 def settings_at(address: str, environment: Mapping[str, str]) -> dict[str, Any]:
-    """The `S3Settings` of `s3://BUCKET/FOLDER`, with the variables that AWS's tools read. Raises: InvalidArgument."""
+    """Return the `S3Settings` for `s3://BUCKET/FOLDER`, from the environment variables that AWS's tools read.
+
+    Raises InvalidArgument if those have no credentials.
+    """
     bucket, _, folder = address[len(BUCKET_PREFIX) :].partition("/")
     key, secret = environment.get("AWS_ACCESS_KEY_ID"), environment.get("AWS_SECRET_ACCESS_KEY")
     if not key or not secret or ":" in bucket:
@@ -81,7 +88,10 @@ def settings_at(address: str, environment: Mapping[str, str]) -> dict[str, Any]:
 
 
 class Bucket(Destination):
-    """The place that the wire's `S3Settings` name. Making one only checks them. Raises: InvalidArgument."""
+    """The folder in a bucket that an `S3Settings` object names.
+
+    The constructor only validates the settings, and sends no request. It raises InvalidArgument.
+    """
 
     def __init__(self, settings: Mapping[str, Any]) -> None:
         self._settings = _checked(settings)
@@ -89,7 +99,8 @@ class Bucket(Destination):
         self.endpoint, self._is_in_host = _endpoint(self._settings)
         self._stores: dict[tuple[bool, bool], S3Store] = {}
         self._has_responded = False
-        self._wants_checksums = False  # as Object Lock does; other servers may refuse them
+        # Set once the server has asked for checksums, as Object Lock does. Other servers may refuse them.
+        self._wants_checksums = False
 
     def __str__(self) -> str:
         return f"{BUCKET_PREFIX}{self._settings.bucket_name}/{self._folder}".rstrip("/")
@@ -124,6 +135,7 @@ class Bucket(Destination):
         return f"{self._folder}/{checked_name(name)}".strip("/")
 
     def _entries(self, key: str) -> Sequence[Entry]:
+        """List a folder. If it has a key that obstore cannot handle, fall back to `s3_listing.py`."""
         try:
             found = self._store().list_with_delimiter(key or None)
         except Exception as error:
@@ -140,7 +152,10 @@ class Bucket(Destination):
         return entries + [Entry(each["path"].rpartition("/")[2], False, each["size"]) for each in files]
 
     def _put(self, chunks: Iterator[bytes], key: str) -> None:
-        """A server that wants checksums refuses the first part, so that part is kept for a second attempt."""
+        """Upload a file. If the server turns out to require checksums, start again with them.
+
+        Such a server refuses the first part, so only that part has to be kept for the second attempt.
+        """
         source = _Rewindable(chunks)
         try:
             self._put_once(source, key)
@@ -168,14 +183,17 @@ class Bucket(Destination):
             raise
 
     def _store(self) -> S3Store:
-        """Retries go on for minutes only once the server is known to exist, so a wrong URL fails quickly."""
+        """Return the obstore client for the next request.
+
+        It retries for minutes only after the server has responded once, so that a wrong URL fails quickly.
+        """
         kind = self._has_responded, self._wants_checksums
         if kind not in self._stores:
             self._stores[kind] = _new_store(self._settings, self.endpoint, self._is_in_host, *kind)
         return self._stores[kind]
 
     def _await_response(self, key: str) -> None:
-        """Any HTTP response will do."""
+        """Make sure that the server exists, with a HEAD request. Any HTTP response proves that, even an error."""
         try:
             self._store().head(key or "-")
         except Exception as error:
@@ -184,7 +202,11 @@ class Bucket(Destination):
         self._has_responded = True
 
     def _begin(self, verb: str, name: str, request: Callable[[str], T]) -> Future[T]:
-        """Nothing interrupts a request, so it gets a thread of its own, which a job that has to end leaves behind."""
+        """Start `request` with the object's key in a new thread, and return a future for its result.
+
+        A request cannot be interrupted, so a cancelled job simply leaves its thread behind. `verb` is for error
+        messages.
+        """
         require_extra("cloud", "A bucket")
         key, future = self._key(name), Future[T]()
 
@@ -193,7 +215,7 @@ class Bucket(Destination):
                 if not self._has_responded:
                     self._await_response(key)
                 future.set_result(request(key))
-            except BaseException as error:  # a panic of the library is no Exception
+            except BaseException as error:  # A panic of the library is not an Exception.
                 # No cause is chained: a server's response may repeat the keys.
                 why = error.message if isinstance(error, StorageFailed) else _why(str(error), self._settings)
                 kind = Archived if "(InvalidObjectState)" in why else StorageFailed
@@ -224,7 +246,8 @@ def _new_store(given: _Settings, endpoint: Address, is_in_host: bool, is_patient
     if endpoint.is_secure and (authorities := _authorities()):
         client["root_certificate"] = authorities
     retries: RetryConfig = {
-        "max_retries": 1_000 if is_patient else limits.BUCKET_RETRIES_MAX,  # the time ends the patient ones
+        # With `is_patient`, the timeout ends the retries long before this count does.
+        "max_retries": 1_000 if is_patient else limits.BUCKET_RETRIES_MAX,
         "retry_timeout": timedelta(milliseconds=limits.BUCKET_RETRY_MS_MAX if is_patient else limits.BUCKET_TIMEOUT_MS),
     }
     with _without_aws_variables():
@@ -246,7 +269,11 @@ def _new_store(given: _Settings, endpoint: Address, is_in_host: bool, is_patient
 
 @contextlib.contextmanager
 def _without_aws_variables() -> Iterator[None]:
-    """obstore starts from the process's environment, and has no way to unset an option. `os.environ` stays as it is."""
+    """Hide the AWS variables from obstore while a store is created.
+
+    obstore starts from the process's environment, and has no way to unset an option. `os.environ` itself stays as it
+    is.
+    """
     with _environment_lock:
         names = [name for name in os.environ if name.startswith("AWS_") and not _HARMLESS.fullmatch(name)]
         for name in names:
@@ -259,7 +286,7 @@ def _without_aws_variables() -> Iterator[None]:
 
 
 def _authorities() -> bytes | None:
-    """The certificates that AWS's tools would trust."""
+    """Return the certificates in the file that AWS_CA_BUNDLE names, as AWS's tools would trust them, or None."""
     path = os.environ.get("AWS_CA_BUNDLE")
     try:
         return Path(path).read_bytes() if path else None
@@ -268,12 +295,14 @@ def _authorities() -> bytes | None:
 
 
 def _result(request: Future[T]) -> T:
+    """Wait for a request, and raise if the current job is cancelled meanwhile."""
     while not wait([request], limits.BUCKET_CHECK_MS / 1_000).done:
         jobs.check()
     return request.result()
 
 
 def _checked(given: Mapping[str, Any]) -> _Settings:
+    """Parse and validate `S3Settings`. Empty values count as missing. Raises InvalidArgument."""
     stated = {field: value.strip() if isinstance(value, str) else value for field, value in given.items()}
     try:
         settings = msgspec.convert({field: value for field, value in stated.items() if value}, _Settings)
@@ -298,7 +327,10 @@ def _checked(given: Mapping[str, Any]) -> _Settings:
 
 
 def _endpoint(settings: _Settings) -> tuple[Address, bool]:
-    """Where requests go, and whether the host names the bucket. If not, the path does."""
+    """Return the address to which requests go, and whether its host name includes the bucket.
+
+    If it does not, the bucket is named in the path of each request.
+    """
     domain = "amazonaws.com.cn" if settings.aws_region_name.startswith("cn-") else "amazonaws.com"
     address = Address("https", f"s3.{settings.aws_region_name}.{domain}", PORTS["https"])
     if settings.custom_server_url:
@@ -316,7 +348,11 @@ def _endpoint(settings: _Settings) -> tuple[Address, bool]:
 
 
 def _why(text: str, settings: _Settings) -> str:
-    """The cause of a failure. Of a response only an S3 error is quoted: the URL may be that of any other service."""
+    """Return the cause of a failure for the user, given the text of obstore's error.
+
+    The body of a response is quoted only if it is an S3 error, because the URL may be that of any other service.
+    Credentials in it are masked.
+    """
     if status := _STATUS.search(text):
         code, reason = re.search(r"<Code>(\w{1,60})</Code>", text), re.search(r"<Message>([^<]+)</Message>", text)
         why = f"the server responded with {status[1].strip()}" + (f" ({code[1]})" if code else "")
@@ -338,7 +374,7 @@ def _why(text: str, settings: _Settings) -> str:
 
 
 class _Ranges(io.RawIOBase):
-    """An object as a stream. Each read is a request of its own, so a slow reader runs into no timeout."""
+    """Reads an object as a seekable stream. Each read is a request of its own, so a slow reader causes no timeout."""
 
     def __init__(self, fetch: Callable[[int, int], memoryview], size_bytes: int) -> None:
         self._fetch = fetch
@@ -392,11 +428,14 @@ class _Rewindable:
 
 
 class _Upload:
-    """Feeds obstore's `put`. Unlike obstore's writer, `put` takes its parts back when its source fails."""
+    """Passes the data of a writer through a bounded queue to obstore's `put`, which runs in another thread.
+
+    `put` is used instead of obstore's own writer because it removes the uploaded parts when its source fails.
+    """
 
     def __init__(self, put: Callable[[Iterator[bytes]], Future[None]]) -> None:
         self._chunks: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
-        self._room = threading.Semaphore(2)  # for chunks; the end always has room
+        self._room = threading.Semaphore(2)  # Bounds the queued chunks. None, which marks the end, needs no room.
         self._size_bytes = 0
         self._is_whole = False
         self._request = put(self._source())
@@ -408,7 +447,7 @@ class _Upload:
         while not self._room.acquire(timeout=limits.BUCKET_CHECK_MS / 1_000):
             jobs.check()
             if self._request.done():
-                self._request.result()  # it has failed, for its source has not ended
+                self._request.result()  # Raise its error. It cannot have succeeded before its source has ended.
         self._chunks.put(bytes(data))
 
     def finish(self) -> None:

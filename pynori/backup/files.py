@@ -1,4 +1,15 @@
-"""One backup file: compressed pieces under a running checksum, and a summary at its end. FORMAT.md has the bytes."""
+"""Writes and reads one backup file. FORMAT.md has the exact layout.
+
+The body of a file is a series of *pieces*, each with a type (`Piece`) and compressed on its own. The checksum of each
+piece is seeded with that of the one before, so missing and reordered pieces are noticed. If the file has a key, the
+body is encrypted.
+
+After the body comes the `Summary`, which is never encrypted, so that backups can be listed without their keys. The last
+piece repeats it, and the reader compares the two.
+
+The backup of a sharded database is a *manifest* with one *part* for each shard (`parts.py`). Each of them is such a
+file.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +52,7 @@ class Piece(IntEnum):
 
 
 class Sample(msgspec.Struct, frozen=True, array_like=True):
-    """The first live row behind the etag `after`."""
+    """The first live row after the etag `after`. Samples show whether a database still fits a backup (`writing.py`)."""
 
     after: int
     etag: int  # one more than the last etag if there is no such row
@@ -49,7 +60,7 @@ class Sample(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Part(msgspec.Struct, frozen=True):
-    """A shard in a manifest, and the file beside it with which the shard's chain ends."""
+    """A manifest's entry for one shard. `name` and `id` identify the newest file of that shard's chain."""
 
     shard: int
     buckets: tuple[tuple[int, int], ...]  # ranges, each from its start to before its end
@@ -59,7 +70,7 @@ class Part(msgspec.Struct, frozen=True):
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
-    """What a file says of itself, also without its key."""
+    """The description at the end of a backup file, which can be read without the key."""
 
     id: str
     folder: str
@@ -70,20 +81,22 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     database: str
     database_id: str
     node_tag: str
-    made_at: datetime  # the moment that it holds
+    made_at: datetime  # The time of the state that it holds.
     last_etag: int
     latest_ticks: int  # the latest time of a row in the chain
     change_vector: str
     raft_index: int
     documents: int  # in the database
     items: int  # rows in this file
-    key_mark: str  # of the key of this file
-    database_key_mark: str  # of the key of the database
-    blocks: bytes  # the digests of all blocks that count, in this file or in earlier ones
+    key_mark: str  # Identifies the key of this file (`mark_of`). It is "" if the file is not encrypted.
+    database_key_mark: str  # Identifies the key of the database.
+    # The digests of all blocks of this backup, whether they are stored in this file or in earlier ones (`blocks.py`).
+    blocks: bytes
     samples: tuple[Sample, ...] = ()
-    doubt: str | None = None  # why it may not be the database's latest state; "": no reason; None: version 0.1.0
-    parts: tuple[Part, ...] = ()  # of a manifest
-    shard: int | None = None  # of a part
+    # Why the file may not hold the database's latest state. It is "" if there is no reason, and None in version 0.1.0.
+    doubt: str | None = None
+    parts: tuple[Part, ...] = ()  # Only a manifest has parts.
+    shard: int | None = None  # The number of the shard, if this file is a part.
 
     @property
     def path(self) -> str:
@@ -99,7 +112,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def mark_of(key: Key | None) -> str:
-    """Tells keys apart, and gives nothing of them away."""
+    """Return a fingerprint that tells keys apart without revealing anything about them, or "" for no key."""
     return "" if key is None else key.derive("pynori backup mark")[:8].hex()
 
 
@@ -130,7 +143,9 @@ class FileWriter:
 
 
 class PieceReader:
-    """Reads the pieces of one file; `name` begins the messages. Raises: Corrupt, StorageFailed."""
+    """Reads the summary and the pieces of one file. `name` is used in error messages. Raises Corrupt or
+    StorageFailed.
+    """
 
     def __init__(self, file: IO[bytes], name: str) -> None:
         self._file, self._name = file, name
@@ -160,7 +175,10 @@ class PieceReader:
         return start[-1]
 
     def verified(self, key: Key | None) -> Iterator[tuple[Piece, bytes]]:
-        """The pieces, still packed. The file is known to be whole when they have ended. key: None for a plain file."""
+        """Yield the pieces, still compressed, and verify their checksums. `key` is None for an unencrypted file.
+
+        The file is known to be complete only when the iteration has ended.
+        """
         if self._read_version() != self._version:
             raise Corrupt(f"{self._name} is damaged at its start")
         body = cast(IO[bytes], _Front(self._file, self._body_size_bytes))
@@ -200,14 +218,16 @@ class FileReader(PieceReader):
             raise Corrupt(f"{name} has a summary that cannot be read: {error}") from None
 
     def pieces(self, key: Key | None) -> Iterator[tuple[Piece, bytes]]:
-        """As `verified`. Raises: WrongKey."""
+        """Yield the pieces as `verified` does. Raises WrongKey if the file is encrypted and the key is missing or
+        wrong.
+        """
         if self.summary.is_encrypted and key is None:
             raise WrongKey(f"{self._name} is encrypted, and no key was given")
         yield from self.verified(key if self.summary.is_encrypted else None)
 
 
 def unpack(packed: bytes, name: str) -> bytes:
-    """The plain bytes of a piece of the file `name`. Raises: Corrupt."""
+    """Decompress a piece of the file `name`. Raises Corrupt."""
     decompressor = zstd.ZstdDecompressor()
     try:
         plain = decompressor.decompress(packed, limits.BACKUP_PIECE_SIZE_BYTES_MAX)
@@ -219,7 +239,7 @@ def unpack(packed: bytes, name: str) -> bytes:
 
 
 class _Front:
-    """The next so many bytes of a file."""
+    """A view of a file that ends after the next `size_bytes` bytes."""
 
     def __init__(self, file: IO[bytes], size_bytes: int) -> None:
         self._file, self._left_bytes = file, size_bytes

@@ -1,6 +1,10 @@
-"""The files of indexes in a snapshot. An index that has no usable image there is built anew after the restore.
+"""Copies the files of indexes into a backup of the kind *snapshot*, and back out of it.
 
-An index stands still only while its files are copied to a hidden folder beside them, however slow the destination is.
+A snapshot is a full backup that also has an *image* of each index, which is a copy of its files, so that a restore need
+not rebuild the index. An index without a usable image is rebuilt after the restore.
+
+The files of an index are first copied to a hidden folder beside them, and go to the destination from there. The index
+is thus paused only for the local copy, however slow the destination is.
 """
 
 from __future__ import annotations
@@ -26,12 +30,12 @@ from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.reporting import log
 from pynori.security.keys import Key
 
-_LAST_TXN: Final = 2**63  # none comes after it, so none is lost
-_PATH: Final = re.compile(rb"([\w-][\w.-]*/\w[\w.]*)\0")  # begins a piece
+_LAST_TXN: Final = 2**63  # Later than any transaction, so `accept_loss_after` accepts no loss.
+_PATH: Final = re.compile(rb"([\w-][\w.-]*/\w[\w.]*)\0")  # The path `folder/file` with which a piece begins.
 
 
 def image_pieces(source: Source) -> Generator[bytes, None, None]:
-    """The pieces INDEX of all indexes. Raises: OSError."""
+    """Yield the images of all indexes as pieces of the type INDEX. Raises OSError."""
     for index in list(IndexFolders(source.index_directory, source.database_id).entries()):
         with tempfile.TemporaryDirectory(prefix=".snapshot-", dir=index.parent) as name:
             copy = Path(name)
@@ -44,6 +48,7 @@ def image_pieces(source: Source) -> Generator[bytes, None, None]:
 
 
 def _copied(source: Source, index: Path, target: Path) -> bool:
+    """Copy the files of an index into `target`, and return whether the copy is usable as an image."""
     try:
         if not source.while_still(index, partial(_copy, index, target)):
             return False
@@ -54,7 +59,8 @@ def _copied(source: Source, index: Path, target: Path) -> bool:
     except (EngineError, OSError) as error:
         log.warn("backup", f"the snapshot leaves out the files of index {index.name}: {error}", db=source.name)
         return False
-    # The documents that an index writes go into the snapshot later than the index, and would not fit it.
+    # An index that writes documents gets no image. Those documents enter the backup later than its files, and would not
+    # match them.
     return owner.database_id == source.database_id and not owner.definition.get("OutputReduceToCollection")
 
 
@@ -76,7 +82,7 @@ def write_piece(directory: Path, piece: bytes) -> None:
 
 
 def adopt_images(directory: Path, database_id: str, key: Key | None) -> None:
-    """Make the written files durable, and give the indexes to the new database."""
+    """Sync the restored files of the indexes, and mark them as belonging to the new database."""
     for path in directory.glob("*/*"):
         with path.open("rb") as file:
             os.fsync(file.fileno())

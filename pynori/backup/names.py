@@ -1,4 +1,11 @@
-"""The names of backups: a folder for each chain, and in it a file for each backup. Names sort by their time, in UTC."""
+"""Builds and parses the names of backup files and their folders.
+
+Each *chain*, which is a full backup with its incremental backups, has a folder, and each backup a file in it. Names
+begin with the time in UTC, so they sort by time. The names of RavenDB's backups are recognized too.
+
+A chain's folder may also have *marks*, which are empty files that say who made the chain, and *parts*, which are the
+files of single shards (`parts.py`). FORMAT.md lists all names.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +33,7 @@ UNKNOWN_TIME: Final = datetime.min.replace(tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True, order=True)
 class BackupFile:
-    """What the name of a file tells."""
+    """What the name of a backup file says about it."""
 
     time: datetime  # when the backup began
     path: str
@@ -41,7 +48,7 @@ class BackupFile:
 
 @dataclass(slots=True)
 class Chain:
-    """The backups of one folder, oldest first. Database and tag are empty when the folder has another name."""
+    """The backups in one folder, oldest first. `database` and `node_tag` are empty if the folder's name lacks them."""
 
     folder: str
     database: str
@@ -73,7 +80,7 @@ def is_part(path: str) -> bool:
 
 
 def backup_file(path: str) -> BackupFile | None:
-    """None: this is not the name of a backup."""
+    """Parse the name of a backup file, or return None if it is not one."""
     found = _FILE.fullmatch(path.rpartition("/")[2])
     if found is None or found[1].startswith("."):
         return None
@@ -81,7 +88,10 @@ def backup_file(path: str) -> BackupFile | None:
 
 
 def chains(paths: Iterable[str], *, foreign: bool = False) -> list[Chain]:
-    """The backups among some files, by folder, oldest first. foreign: with RavenDB's, and with renamed ones."""
+    """Group the backups among some paths into one chain for each folder, oldest first.
+
+    With `foreign`, RavenDB's files are included, and so are renamed files whose names have no time.
+    """
     by_folder: dict[str, Chain] = {}
     paths = list(paths)
     for file in sorted(filter(None, map(backup_file, paths))):
@@ -97,12 +107,13 @@ def chains(paths: Iterable[str], *, foreign: bool = False) -> list[Chain]:
 
 
 def owner_of(folder: str) -> tuple[str, str]:
-    """The database and the node that the name of a folder tells."""
+    """Return the database and the node tag in the name of a chain's folder, or two empty strings."""
     found = _FOLDER.fullmatch(folder.rstrip("/").rpartition("/")[2])
     return (found[1], found[2]) if found else ("", "")
 
 
 def time_of(name: str) -> datetime:
+    """Return the time with which a name begins, or UNKNOWN_TIME."""
     found = re.match(_TIME + "(?![0-9])", name)
     if found is None:
         return UNKNOWN_TIME
@@ -114,6 +125,7 @@ def time_of(name: str) -> datetime:
 
 
 def _shown(database: str) -> str:
+    """Return the name of a database as it appears in a folder's name: with safe characters only, and shortened."""
     return re.sub(r"[^\w.-]", "_", database).encode()[:_DATABASE_SIZE_BYTES_MAX].decode(errors="ignore")
 
 

@@ -1,4 +1,4 @@
-"""What somebody asks of a backup by hand, and of a restore."""
+"""The options of a backup that a user requests by hand, and those of a restore."""
 
 from __future__ import annotations
 
@@ -12,28 +12,29 @@ from pynori.security.keys import Key
 
 @dataclass(frozen=True, slots=True)
 class BackupOrder:
-    """It travels as JSON to the process that holds a folder."""
+    """The options of one backup. They are sent as JSON to the process that has the database's folder open."""
 
-    place: str | dict[str, Any]  # the whole path of a folder, or the settings of a bucket
+    place: str | dict[str, Any]  # The absolute path of a folder, or the settings of a bucket.
     incremental: bool = False
     snapshot: bool = False
-    key: str = ""  # in base64; "": that of the database, if it has one
+    key: str = ""  # The backup's key in base64. If "", the database's key is used, if it has one.
     in_the_clear: bool = False
-    state_key: str = ""  # in base64, of the cluster's state of a stopped server with a master key
+    # The key of the cluster's state in base64, for the files of a stopped server that has a master key.
+    state_key: str = ""
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreOrder:
-    """Raises: InvalidArgument."""
+    """The options of one restore. The constructor raises InvalidArgument if they contradict each other."""
 
     backups: Destination
-    last_file: str = ""  # "": the newest
-    key: Key | None = None  # of the new database
-    backup_key: Key | None = None  # None: the same
+    last_file: str = ""  # The last file to restore, or "" for the newest.
+    key: Key | None = None  # The key of the new database.
+    backup_key: Key | None = None  # The key of the backup files. If None, `key` is used.
     in_the_clear: bool = False  # the new database is not encrypted, although its source was
     disable_tasks: bool = False
     skip_indexes: bool = False
-    start_tasks: bool = False  # also those whose destination the original may still feed
+    start_tasks: bool = False  # Also start the tasks whose destinations the original may still write to.
 
     def __post_init__(self) -> None:
         if self.start_tasks and self.disable_tasks:

@@ -1,7 +1,8 @@
-"""The files of a sharded database's backup. All of it blocks.
+"""Finds the files of each shard in the backup of a sharded database. All functions block.
 
 Such a backup is a *manifest*, which is named and chained like any backup, and beside it one *part* for each shard. The
-manifest has the definitions, the values and the map. A part has the rows of its shard, and may continue an earlier one.
+manifest has the database record, the identities, the compare-exchange values, and the list of shards with their
+buckets. A part has the rows of its shard, and may be an incremental backup that continues an earlier part.
 """
 
 from __future__ import annotations

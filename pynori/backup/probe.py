@@ -1,4 +1,4 @@
-"""Tries a destination as a backup would use it, and leaves nothing there."""
+"""Tests whether this node can write backups to a destination."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ from pynori.runtime.system.rand import Rand, guid
 
 
 def probe(destination: Destination, rand: Rand) -> str:
-    """List it, write a small file and delete that. Returns what to tell people. Blocks. Raises: StorageFailed."""
+    """List the destination, write a small file and delete it again. Return a message for the user.
+
+    A local folder that does not exist is not created: its nearest existing parent is tested instead. This blocks, and
+    raises StorageFailed if the listing or the write fails.
+    """
     tried, note = destination, ""
     if isinstance(destination, Folder) and (existing := _nearest_existing(destination.path)) != destination.path:
         tried, note = Folder(existing), " The folder will be created."

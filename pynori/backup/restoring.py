@@ -1,7 +1,11 @@
-"""Makes a database of a chain of backups, in two passes over its files.
+"""Restores a database from a chain of backups, in two passes over its files.
 
-The first verifies every byte, and keeps the blocks that the last file lists. The second appends the rows that these
-call alive, under their own etags. No row is parsed or written twice, however long the chain is.
+A *chain* is a full backup with its incremental backups. Its files hold rows, and *blocks* with everything else
+(`blocks.py`). Among the blocks are bitmaps that say which rows are still live.
+
+The first pass, in the constructor of `Restoration`, verifies every byte, and keeps the blocks that the last file lists.
+The second pass, `fill`, appends the live rows to a new store under their original etags. No row is parsed or written
+twice, however long the chain is.
 """
 
 from __future__ import annotations
@@ -27,17 +31,23 @@ from pynori.backup.source import Origin
 from pynori.errors import Corrupt, WrongKey, with_our_errors
 from pynori.security.keys import Key
 
-# Positions in the log of the old cluster, of the processes that had joined the old folder, and of the old shard.
+# The prefixes of the positions that are not restored, because they mean nothing to the new database. They refer to the
+# old cluster's log, to the processes that shared the old folder, and to the old shard.
 _LEFT_BEHIND: Final = (b"position/cluster transactions", b"position/joined/", b"position/shard/")
 
 
 class Restoration:
-    """A chain that was found whole. All methods block. Raises: Corrupt and WrongKey, which name the file."""
+    """A chain that has been verified, and can fill a new database.
+
+    All methods block. They raise Corrupt or WrongKey, with the name of the file.
+    """
 
     def __init__(
         self, order: RestoreOrder, files: list[BackupFile], check: Check = go_on, is_part: bool = False
     ) -> None:
-        """is_part: the files are those of one shard, and the caller restores the others too."""
+        """Run the first pass. `is_part` says that the files are one shard's, and that the caller restores the others
+        too.
+        """
         self._backups = order.backups
         self._files = files
         self._name = order.backups.address_of(files[-1].path)
@@ -47,9 +57,10 @@ class Restoration:
         if order.backup_key and not summary.is_encrypted:
             raise WrongKey(f"{self._name} is not encrypted, but a key was given for it")
         self._backup_key = (order.backup_key or order.key) if summary.is_encrypted else None
-        # That of the new database: an encrypted one stays encrypted.
+        # The key of the new database. An encrypted database stays encrypted, unless the order says otherwise.
         self.key = order.key or (self._backup_key if summary.database_key_mark and not order.in_the_clear else None)
-        # Images have not heard of the deletions that were purged after their snapshot.
+        # The files of indexes (`index_images.py`) are used only if the snapshot is the last file of the chain. They
+        # would miss the deletions whose tombstones were purged after it.
         self.takes_images = (
             summary.kind == "snapshot" and summary.database_key_mark == mark_of(self.key) and not order.skip_indexes
         )
@@ -63,6 +74,7 @@ class Restoration:
         self.record = {field: value for field, value in definition.record.items() if field not in skipped}
 
     def _listed_blocks(self, check: Check) -> Iterator[tuple[Piece, bytes]]:
+        """Read the whole chain, and yield each block that the last file's summary lists once, still compressed."""
         missing = digests_in(self.summary.blocks)
         for piece, packed, name in self.pieces(check):
             if piece in (Piece.ROWS, Piece.INDEX):
@@ -83,17 +95,17 @@ class Restoration:
                     yield piece, packed, name
 
     def entries(self, piece: Piece) -> Iterator[Entries]:
-        """The keys and values of a type, a block at a time."""
+        """Yield the keys and values in the blocks of one type, as one list for each block."""
         return map(read_entries, self.rows.plain(piece))
 
     def progress(self) -> dict[str, Any]:
-        """RavenDB's RestoreProgress."""
+        """Return the progress in the form of RavenDB's RestoreProgress."""
         name, count = self._files[self._file_number - 1].name, len(self._files)
         files = {"CurrentFileName": name, "CurrentFile": self._file_number, "FileCount": count}
         return {"Message": f"Restored {self.rows.count:,} items", "Files": files}
 
     def result(self) -> dict[str, Any]:
-        """RavenDB's RestoreResult."""
+        """Return the final counts in the form of RavenDB's RestoreResult."""
         counts = {
             "Documents": self.summary.documents, "Identities": self.counts[Piece.IDENTITIES],
             "Indexes": sum(len(self.record.get(field, ())) for field in ("Indexes", "AutoIndexes")),
@@ -102,28 +114,33 @@ class Restoration:
         return self.progress() | {name: {"Processed": True, "ReadCount": count} for name, count in counts.items()}
 
     def fill(self, store: DocumentStore, indexes: Path | None, check: Check = go_on) -> None:
-        """Fill a new store, which has `key` and no writer yet. indexes: where the images of indexes go."""
+        """Fill a new store, which has the key `self.key` and no writer yet. The files of indexes go into `indexes`."""
         self.rows.fill(store, self.pieces(check), indexes if self.takes_images else None, self.key)
 
 
 class Rows:
-    """What fills a store from the pieces of a chain. It needs no access to the files."""
+    """Runs the second pass: fills a store from a stream of pieces. It needs no access to the backup files."""
 
     def __init__(self, summary: Summary, blocks: list[tuple[Piece, bytes]], name: str) -> None:
-        """blocks: those that the summary lists, packed. name: of the last file, for messages."""
+        """`blocks` are those that the summary lists, still compressed. `name` is the last file's, for error
+        messages.
+        """
         self.summary = summary
         self.blocks = blocks
         self.count = 0  # of the rows that are restored so far
         self._name = name
 
     def plain(self, wanted: Piece) -> Iterator[bytes]:
+        """Yield the decompressed blocks of one type."""
         return (unpack(packed, self._name) for piece, packed in self.blocks if piece == wanted)
 
     @with_our_errors
     def fill(
         self, store: DocumentStore, pieces: Iterable[tuple[Piece, bytes, str]], indexes: Path | None, key: Key | None
     ) -> None:
-        """Fill a new store, which has this key and no writer yet. indexes: where the images of indexes go."""
+        """Fill a new store, which has this key and no writer yet. The files of indexes go into `indexes`, if it is
+        given.
+        """
         source_id = base64.b64decode(self.summary.database_id + "==")
         for step in self._steps(pieces, indexes):
             self.count += restore_rows(store, source_id, step)
@@ -138,7 +155,10 @@ class Rows:
     def _steps(
         self, pieces: Iterable[tuple[Piece, bytes, str]], indexes: Path | None
     ) -> Iterator[list[tuple[bytes, bytes]]]:
-        """The rows of each transaction with their bitmaps. Images of indexes are written on the way."""
+        """Yield the work of one write transaction at a time, as a list of (piece of rows, bitmap of the live ones).
+
+        The files of indexes are written as their pieces go by.
+        """
         bitmaps = {NUMBER.unpack_from(plain)[0]: plain[NUMBER.size :] for plain in self.plain(Piece.BITMAP)}
         step, size_bytes = [], 0
         for piece, packed, name in pieces:

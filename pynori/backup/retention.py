@@ -1,11 +1,16 @@
-"""Deletes the chains that a task no longer has to keep.
+"""Deletes the chains of backups that a task no longer has to keep.
 
-A task marks the folder of each chain that it begins with an empty file, and deletes only backups in folders with its
-mark. So tasks, databases and people can share a destination. A chain goes from its end: what a crash leaves of it can
-still be restored.
+A *chain* is a full backup with its incremental backups, in one folder. A task puts a *mark*, an empty file, into the
+folder of each chain that it begins, and deletes backups only in folders with its mark. Several tasks, databases and
+people can therefore share a destination. A chain is deleted from its newest file to its oldest, so whatever a crash
+leaves of it can still be restored.
 
-A chain is doubtful if its full backup is cut off, or if its node may have lacked changes when it began. The rules do
-not count such a chain, so it never pushes a sound one out.
+A chain is *doubtful* if its full backup is truncated, or if its node may have lacked changes when it began. Other
+chains are *sound*. The retention rules count only sound chains, so a doubtful one never causes a sound one to be
+deleted.
+
+This module also keeps a restored copy of a database from writing its backups among those of the original
+(`yield_to_original`).
 """
 
 from __future__ import annotations
@@ -24,15 +29,15 @@ from pynori.backup.destinations import Destination
 from pynori.backup.names import BEHIND, COPY_MARK, TASK_MARK
 from pynori.errors import Corrupt, OperationFailed, StorageFailed
 
-_CHAINS_WATCHED = 16  # the newest ones, among which a restored copy looks for backups of its original
+_CHAINS_WATCHED = 16  # A restored copy looks for backups of its original in this many of the newest chains.
 
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """A chain stays while either rule keeps it. Without a rule, all stay."""
+    """The two rules for keeping chains. A chain stays while either rule keeps it, and all stay if neither is set."""
 
-    age: timedelta = timedelta(0)  # the state as of every time since then can be restored
-    count: int = 0  # of the newest chains
+    age: timedelta = timedelta(0)  # Keep what is needed to restore the state as of any time within this period.
+    count: int = 0  # Keep this many of the newest chains.
 
     @property
     def has_rule(self) -> bool:
@@ -41,7 +46,10 @@ class Retention:
     def expired(
         self, chains: Sequence[names.Chain], now: datetime, doubtful: Sequence[names.Chain] = ()
     ) -> list[names.Chain]:
-        """Those that may go. chains: the sound ones, in the order of their beginnings; the newest always stays."""
+        """Return the chains that may be deleted, sound or doubtful.
+
+        `chains` are the sound ones, in the order in which they began. The newest of them always stays.
+        """
         if not self.has_rule:
             return []
         needed = max(1, self.count)
@@ -56,27 +64,31 @@ class Retention:
 
 
 class Restored(NamedTuple):
-    """How a restore has brought a task from another database."""
+    """Describes the restore by which a backup task has come from another database, the original."""
 
     at: datetime
-    original: str  # the id of that database's group; "": unknown
+    original: str  # The id of the original's group, or "" if it is unknown.
     is_paused: bool = False  # the task is disabled, so somebody has started this run by hand
 
 
 def mark_name(group_id: str, task_id: int) -> str:
-    """The name of the file with which a task of a database marks its chains."""
+    """Return the name of the file with which a task of a database marks its chains."""
     return f"{TASK_MARK}{task_id}-{hashlib.sha256(group_id.encode()).hexdigest()[:16]}"
 
 
 def _group_of(mark: str) -> str:
+    """Return the hash of the database's group id with which a mark ends."""
     return mark.removesuffix(BEHIND).rpartition("-")[2]
 
 
 def yield_to_original(destination: Destination, database: str, mark: str, restored: Restored, now: datetime) -> None:
-    """Raises: OperationFailed when an older database of this name has backed up there since the restore.
+    """Raise OperationFailed if the task of a restored database must not back up to this destination.
 
-    Then the original is alive, and the copy marks its own chains. It does not yield to a copy of itself. A paused
-    task does not make its first backup beside those of the original at all.
+    That is so if an older database of the same name has backed up there since the restore, which shows that the
+    original is still in use. The copy then adds COPY_MARK to its own chains, so that they are not restored by default.
+    A database that was itself restored from this one later does not count as older.
+
+    It is also so for the first backup of a paused task, if the destination has any backups of such an older database.
     """
     latest = now + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX)
     folders = [each.name for each in destination.list() if each.is_folder and names.is_chain_of(each.name, database)]
@@ -105,7 +117,10 @@ def yield_to_original(destination: Destination, database: str, mark: str, restor
 
 
 def delete_expired(destination: Destination, mark: str, current: str, retention: Retention, now: datetime) -> None:
-    """current: the folder of the task's newest chain. Also deletes what killed backups have left."""
+    """Delete the expired chains that have this task's mark, and whatever killed backups have left behind.
+
+    `current` is the folder of the task's newest chain.
+    """
     database, node_tag = names.owner_of(current)
     sound: list[names.Chain] = []
     doubtful: list[names.Chain] = []
@@ -129,6 +144,7 @@ def delete_expired(destination: Destination, mark: str, current: str, retention:
 
 
 def _is_cut_off(destination: Destination, file: names.BackupFile) -> bool:
+    """Return whether a file is certainly truncated or damaged. One that merely cannot be read is not."""
     try:
         read_summary(destination, file.path)
     except StorageFailed as error:
@@ -137,6 +153,7 @@ def _is_cut_off(destination: Destination, file: names.BackupFile) -> bool:
 
 
 def _delete_rest(destination: Destination, folder: str, mark: str) -> None:
+    """Delete what remains in a chain's folder after its backups: unfinished files, parts of shards, and marks."""
     destination.delete_unfinished(folder)
     for path in filter(names.is_part, destination.files(folder, 0)):
         destination.delete(path)

@@ -26,7 +26,7 @@ from pynori.runtime.time.clock import SystemClock
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """url: of the bucket. authorities: PEM of those that are trusted beside the system's."""
+    """Lists the folders of the bucket at `url`. `authorities` is PEM certificates to trust besides the system's."""
 
     url: str
     region: str
@@ -36,7 +36,10 @@ class Listing:
     authorities: bytes | None
 
     def entries(self, prefix: str) -> Iterator[Entry]:
-        """prefix: "" or a folder with its `/`. Raises: OSError, with a text like obstore's."""
+        """Yield the entries of a folder. `prefix` is its path with a final `/`, or "" for the top.
+
+        Raises OSError with a message in the form of obstore's, so that the caller can treat both alike.
+        """
         query = {"list-type": "2", "delimiter": "/", "encoding-type": "url", "prefix": prefix}
         while True:
             page = ElementTree.fromstring(self._get_patiently(query))
@@ -51,6 +54,7 @@ class Listing:
             query["continuation-token"] = token
 
     def _get_patiently(self, query: dict[str, str]) -> bytes:
+        """Return the body of one page of the listing. After a status of 500 or more, retry with backoff."""
         tls = ssl.create_default_context()
         if self.authorities:
             tls.load_verify_locations(cadata=self.authorities.decode("ascii", "ignore"))
@@ -89,7 +93,7 @@ class Listing:
 
 
 class _NoRedirects(HTTPRedirectHandler):
-    """The credentials go to the endpoint and nowhere else."""
+    """Refuses redirects, so that the credentials go to the configured endpoint and nowhere else."""
 
     def redirect_request(self, *_: object, **__: object) -> None:
         return None

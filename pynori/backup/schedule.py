@@ -1,7 +1,7 @@
-"""When the next backup is due, by two cron expressions and the times of the last backups.
+"""Computes when the next backup is due, from two cron expressions: one for full and one for incremental backups.
 
-The next time follows the last backup, not the present. So a time that has passed while nobody could act stays due, and
-several such times make one backup.
+The next time is the first match after the last backup, not after the present time. A backup that was missed, for
+example while the server was down, therefore stays due. Several missed times cause only one backup.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Due(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Schedule:
-    """One of the expressions may be "". Raises: InvalidArgument."""
+    """The cron expressions of a task, of which one may be "". The constructor raises InvalidArgument for a bad one."""
 
     full: str
     incremental: str
@@ -48,7 +48,10 @@ class Schedule:
                 ) from None
 
     def due(self, last_full: datetime, last: datetime, now: datetime) -> Due:
-        """The next backup. last: of either kind. When both kinds are due, the full one serves for both."""
+        """Return the time and the kind of the next backup. `last` is the time of the last backup of either kind.
+
+        If both kinds are due, only the full backup is made.
+        """
         full = _next_time(self.full, self.zone, self.either_day, last_full) if self.full else None
         incremental = _next_time(self.incremental, self.zone, self.either_day, last) if self.incremental else None
         at = min(filter(None, (full, incremental)))
@@ -56,19 +59,23 @@ class Schedule:
 
 
 def names_both_days(expression: str) -> bool:
-    """Whether it restricts both the day of the month and the day of the week, so that `either_day` matters."""
+    """Return whether an expression restricts both the day of the month and the weekday, so that `either_day`
+    matters.
+    """
     fields = expression.split()
     return len(fields) >= 5 and not fields[-3].startswith("*") and not fields[-1].startswith("*")
 
 
 @lru_cache(maxsize=4 * limits.DATABASES_MAX)
 def _next_time(expression: str, zone: str, either_day: bool, after: datetime) -> datetime:
+    """Return the first time after `after` that a cron expression matches, in UTC."""
     expression = _WORDS.get(expression.lower(), expression)
     seconds = [timedelta(seconds=each) for each in sorted(CronSim(expression, after).seconds)]
-    # cronsim follows summer time only for five fields, so it gets the minutes alone.
+    # cronsim handles daylight saving time only in expressions with five fields. So it gets the expression without the
+    # seconds, which are added afterwards.
     minutes = CronSim(" ".join(expression.split()[-5:]), (after - timedelta(minutes=1)).astimezone(_zone(zone)))
     minutes.day_and |= not either_day
-    # In the hour that the end of summer time repeats, the first one may have passed.
+    # When daylight saving time ends, an hour is repeated, and the first match may lie before `after`.
     return next(time for minute in minutes for second in seconds if (time := minute.astimezone(UTC) + second) > after)
 
 

@@ -1,4 +1,7 @@
-"""What a backup needs of a database, whether a server or a program has it open."""
+"""The interface through which a backup reads a database, whether a server or an embedding program has it open.
+
+`Source` is the database. `Moment` is its state at the one point in time that the backup holds.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from pynori.security.keys import Key
 
 @dataclass(frozen=True, slots=True)
 class Origin:
-    """Where a database is served. A restore asks there whether it still exists."""
+    """Where a database is served. A restore asks there whether the original still exists."""
 
     host: str = ""  # the name of the machine, which tells what a loopback URL means
     urls: tuple[str, ...] = ()
@@ -26,7 +29,7 @@ class Origin:
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """A database at one moment, with what the cluster keeps of it."""
+    """A snapshot of a database's documents, with its record, identities and compare-exchange values at that time."""
 
     snapshot: DocumentSnapshot
     time: datetime
@@ -34,14 +37,14 @@ class Moment:
     identities: Mapping[str, int] = field(default_factory=dict)
     values: Iterable[tuple[bytes, bytes]] = ()  # compare-exchange values as they are stored, in the order of their keys
     raft_index: int = 0
-    cluster_commands: int = 0  # the document commands that cluster-wide transactions have brought
+    cluster_commands: int = 0  # The number of document commands that cluster-wide transactions have made.
     origin: Origin | None = None
-    doubt: str = ""  # see Summary
+    doubt: str = ""  # Why this may not be the database's latest state, or "" if there is no reason.
 
 
 @dataclass
 class Source(ABC):
-    """A database. Its methods block, and are called in the backup's thread."""
+    """A database that can be backed up. Its methods block, and are called in the backup's thread."""
 
     name: str
     database_id: str
@@ -55,8 +58,8 @@ class Source(ABC):
 
     @abstractmethod
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
-        """Make a call while the files of an index do not change. False: that index is of no use to a snapshot."""
+        """Call `call` while the files of an index do not change. Return False if the index's files are of no use."""
 
     def keeping_deletions(self) -> AbstractContextManager[object]:
-        """No tombstone is purged inside it."""
+        """Return a context manager during which no tombstone is purged."""
         return nullcontext()

@@ -1,12 +1,14 @@
-"""Makes one backup of a database that is in use.
+"""Writes one backup of a database that is in use.
 
-Rows never change and are appended in etag order, so each piece of them is read from a snapshot of its own, and no
-checkpoint waits for the backup. Once it has caught up with the writers, one last snapshot gives the remaining rows and
-the bitmaps of all that are alive. That is the moment which the backup holds.
+Rows never change and are appended in etag order. So each piece of rows is read from a short-lived snapshot of its own,
+and no checkpoint has to wait for the backup. Once the backup has caught up with the writers, one last snapshot supplies
+the remaining rows, and bitmaps of all rows that are live. The backup holds the state of that last snapshot.
 
-Samples of rows tell whether a database still has the history that a backup holds. Files that somebody has put back from
-an older copy bring dead rows back, and give used etags to other rows. Two histories differ at their ends, so the
-samples are densest there.
+An incremental backup has only the rows after the last etag of the previous backup, which is correct only if the
+database still has the same history. It does not if somebody has put its files back from an older copy: dead rows then
+return, and used etags go to other rows. To detect that, each backup records *samples*, which are digests of a few rows,
+and the next one compares them with the database. Two histories differ at their ends, so the samples are densest near
+the last etag.
 """
 
 from __future__ import annotations
@@ -36,9 +38,10 @@ _now_ms = SystemClock().monotonic_ms
 
 
 class Backup:
-    """One backup. It is incremental if it can continue `previous`.
+    """One backup. It is incremental if it can continue `previous`, and otherwise full.
 
-    key: None for that of the database, if it has one and `in_the_clear` is not set.
+    With `snapshot`, a full backup also has the files of the indexes. If `key` is None, the backup is encrypted with the
+    database's key, if there is one and `in_the_clear` is not set.
     """
 
     def __init__(
@@ -66,6 +69,9 @@ class Backup:
 
     @with_our_errors
     def _can_continue(self, previous: Summary) -> bool:
+        """Return whether `previous` was made of this instance, with this key, and with the history that it
+        still has.
+        """
         source = self._source
         mine = source.database_id, source.name, mark_of(self._key)
         if (previous.database_id, previous.database, previous.key_mark) != mine:
@@ -79,7 +85,7 @@ class Backup:
 
     @with_our_errors
     def is_needed(self) -> bool:
-        """False: nothing has changed since the backup that this one would continue. Blocks."""
+        """Return False if nothing has changed since the backup that this one would continue. Blocks."""
         if self._previous is None or self._last_etag() != self._etag:
             return True
         with self._source.moment() as moment:
@@ -112,7 +118,8 @@ class Backup:
         buffer = bytearray(limits.BACKUP_PIECE_SIZE_BYTES)
         with ExitStack() as stack:
             if self.kind == "snapshot":
-                stack.enter_context(self._source.keeping_deletions())  # the images have yet to hear of them
+                # Keep the tombstones that the copied indexes have not processed yet.
+                stack.enter_context(self._source.keeping_deletions())
                 for piece in stack.enter_context(closing(image_pieces(self._source))):
                     file.add(Piece.INDEX, piece)
             self._catch_up(file, buffer)
@@ -128,7 +135,10 @@ class Backup:
             return snapshot.counts()[2]
 
     def _catch_up(self, file: FileWriter, buffer: bytearray) -> None:
-        """Each round writes what came during the one before. They end when the writers are as fast as the backup."""
+        """Copy rows in rounds, each of which writes the rows that arrived during the round before.
+
+        The rounds end when no rows are left, or when the backup is no longer gaining on the writers.
+        """
         behind_before = float("inf")
         for round_index in range(limits.BACKUP_ROUNDS_MAX):
             goal = seen = self._last_etag()
@@ -142,11 +152,13 @@ class Backup:
                 if not rows:
                     return
                 file.add(Piece.ROWS, rows)
-                if round_index == 0 and newest > seen:  # leave the processor to the writers for twice as long
+                # Clients are writing, so pause for twice as long as this piece took, to leave them the CPU.
+                if round_index == 0 and newest > seen:
                     threads.sleep(min(2 * (_now_ms() - began_ms), limits.BACKUP_PAUSE_MS_MAX))
                 seen = newest
 
     def _next_rows(self, snapshot: DocumentSnapshot, buffer: bytearray) -> memoryview:
+        """Return the next piece of rows, which is empty at the end. A row too large for `buffer` gets a larger one."""
         size_bytes, count, self._etag, ticks = backup_rows(snapshot, self._etag, buffer)
         if size_bytes > len(buffer):
             return self._next_rows(snapshot, bytearray(size_bytes))
@@ -182,12 +194,13 @@ class Backup:
 
 
 def take_samples(snapshot: DocumentSnapshot, last_etag: int, key: Key | None) -> tuple[Sample, ...]:
+    """Sample rows at the distances 1, 2, 4, 8 and so on before the last etag."""
     starts = {max(0, last_etag - 2**power) for power in range(last_etag.bit_length() + 1)}
     return tuple(_sample(snapshot, after, last_etag, key) for after in sorted(starts))
 
 
 def fits_samples(snapshot: DocumentSnapshot, summary: Summary, key: Key | None) -> bool:
-    """Each sampled row is unchanged or has died, and no row before it has come back."""
+    """Return whether each sampled row is unchanged or has died, and no dead row just before it has come back."""
     for earlier in summary.samples:
         found = _sample(snapshot, earlier.after, summary.last_etag, key)
         if found.etag <= earlier.etag and found != earlier:
