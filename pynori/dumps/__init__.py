@@ -1,4 +1,7 @@
-"""RavenDB's dumps and backups, in and out. FORMAT.md has the bytes.
+"""Imports and exports RavenDB's dumps, and reads its logical backups, which have the same format (see FORMAT.md).
 
-`importing` and `exporting` are the two doors. Both block, so they run in a thread.
+A dump is a compressed JSON object. Its members are *sections*, such as `Docs` and `Indexes`, and the objects in a
+section are its *elements*.
+
+The two entry points are `importing.py` and `exporting.py`. Both block, so callers run them in a thread.
 """

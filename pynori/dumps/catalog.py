@@ -1,4 +1,8 @@
-"""What a database has beside its documents: the record, index definitions, identities and compare-exchange values."""
+"""The *catalog* of a database, which is what a dump has apart from documents and their extensions.
+
+It consists of the database record, index definitions, identities, compare-exchange values and subscriptions. An export
+reads them from a `Catalog`, and an import stores them through a `CatalogTarget`.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,11 @@ from pynori.indexes.indexes import Indexes
 
 @dataclass(frozen=True, slots=True)
 class Catalog:
-    """For an export. record: in the form of a dump. values: keys with their JSON, read in the export's thread."""
+    """The catalog that an export writes.
+
+    `record` is already in the form of a dump. `values` yields the key and the JSON of each compare-exchange value, and
+    is read in the export's thread.
+    """
 
     indexes: Mapping[str, Any]
     automatic_indexes: Mapping[str, Any]
@@ -23,31 +31,34 @@ class Catalog:
 
 
 class CatalogTarget:
-    """For an import, on the event loop. This one is of a folder, which has only indexes; a server has the rest too."""
+    """Stores the catalog of an imported dump. Its methods run on the event loop.
+
+    This base class serves an embedded database, which has only indexes and refuses the rest. A server uses a subclass.
+    """
 
     def __init__(self, indexes: Indexes) -> None:
         self.indexes = indexes
 
     async def put_record_part(self, name: str, value: Any) -> None:
-        """name: a field of the record."""
+        """Store the field `name` of the database record."""
         raise InvalidArgument("only a server has this part of the database record")
 
     async def put_subscription(self, state: Mapping[str, Any]) -> None:
-        """state: RavenDB's SubscriptionState."""
+        """Store a subscription, given in the form of RavenDB's SubscriptionState."""
         raise InvalidArgument("this target has no subscriptions")
 
     async def put_identity(self, name: str, last: int) -> None:
         raise InvalidArgument("a folder has no identities")
 
     async def put_value(self, key: str, json: str | None) -> None:
-        """json: None deletes the value."""
+        """Store a compare-exchange value, or delete it if `json` is None."""
         if json is not None:
             raise InvalidArgument("a folder has no compare-exchange values")
 
 
-# They describe the database that was exported, not its content.
+# These fields of the record are never imported. They describe the exported database itself, and not its content.
 BOOKKEEPING = ("DatabaseName", "Encrypted", "UnusedDatabaseIds", "IndexesHistory", "SupportedFeatures")
-# Before `Analyzers` and `Sorters` that Pynori has exported. RavenDB would try to compile them as C#.
+# Pynori exports its own `Analyzers` and `Sorters` with this prefix, or RavenDB would try to compile them as C#.
 OWN_PREFIX = "Pynori"
 _OPTIONS = {
     "RevisionsForConflicts": "Revisions", "RevisionsBin": "Revisions", "GenAis": "GenAiEtls",
@@ -56,12 +67,12 @@ _OPTIONS = {
 
 
 def option_of(field: str) -> str:
-    """Its name in `OperateOnDatabaseRecordTypes`."""
+    """Return the name that selects a field of the record in the option `OperateOnDatabaseRecordTypes`."""
     return _OPTIONS.get(field, field.removeprefix(OWN_PREFIX))
 
 
 def is_set(field: str, value: Any) -> bool:
-    """Whether it says more than the record of a new database."""
+    """Return whether a field of a record has a value other than the default of a new database."""
     if field == "DocumentsCompression" and isinstance(value, dict):
         return bool(value.get("Collections") or value.get("CompressAllCollections"))
     return bool(value) and value != "Unlock"

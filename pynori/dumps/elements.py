@@ -1,4 +1,12 @@
-"""The shapes of a dump's elements, for reading and for writing."""
+"""The types of a dump's elements, which both the import and the export use.
+
+An *element* is one JSON object in a section of a dump, such as a tombstone or a group of counters. A *shape* is the
+msgspec type into which `decoded` parses it. Some elements are followed by raw bytes: the *content* of an attachment, or
+a *segment* of a time series.
+
+There are two kinds of failure. `Malformed` ends the import, because the file cannot be trusted from there on.
+InvalidArgument concerns one element, which is left out.
+"""
 
 from __future__ import annotations
 
@@ -16,15 +24,20 @@ Shape = TypeVar("Shape")
 Size = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
 Digest = Annotated[bytes, msgspec.Meta(min_length=HASH_SIZE_BYTES, max_length=HASH_SIZE_BYTES)]
 EXPORT_TYPE = "@export-type"
-CONTENT_MARK = EXPORT_TYPE.encode()  # an element without it announces no content
+# An element that lacks these bytes is not followed by the content of an attachment.
+CONTENT_MARK = EXPORT_TYPE.encode()
 
 
 class Malformed(Exception):
-    """An element is no JSON, or the bytes behind it are wrong. Nothing that follows can be trusted."""
+    """An element is not valid JSON, or the bytes after it are wrong. Nothing that follows can be trusted."""
 
 
 def decoded(text: bytes | msgspec.Raw, shape: type[Shape]) -> Shape:
-    """Raises: Malformed; InvalidArgument for JSON that has another shape, or that Pynori does not take."""
+    """Decode an element into `shape`.
+
+    Raises Malformed if it is not JSON. Raises InvalidArgument for JSON that has another shape or that Pynori does not
+    accept. The standard library's more tolerant parser tells the two cases apart.
+    """
     try:
         return msgspec.json.decode(text, type=shape, strict=False)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -38,11 +51,14 @@ def decoded(text: bytes | msgspec.Raw, shape: type[Shape]) -> Shape:
 
 
 class Element(msgspec.Struct, rename="pascal", gc=False):
-    """The base of the shapes."""
+    """The base class of the shapes. Their fields are in PascalCase in the JSON."""
 
 
 class ListedAttachment(Element, kw_only=True):
-    """The fields have the order in which the engine lists them. The element before a content has no name and type."""
+    """An entry of a document's `@attachments`, with its fields in the order in which the engine writes them.
+
+    The element that announces a content has this shape too, but without a name and a content type.
+    """
 
     name: str = ""
     hash: Digest
@@ -70,7 +86,7 @@ class Metadata(msgspec.Struct, rename=lambda name: "@" + name.replace("_", "-"),
 
     @property
     def ticks(self) -> int:
-        """Raises: InvalidArgument."""
+        """The time in `@last-modified`, in ticks. Raises InvalidArgument if it is not a valid time."""
         text = self.last_modified or ""
         ticks = wire_ticks_of(text.encode())
         return ticks if ticks >= 0 else moment_ticks(text, "'@last-modified'")
@@ -84,7 +100,7 @@ class _Document(msgspec.Struct, gc=False):
 
 
 def metadata_of(document: bytes) -> Metadata:
-    """Raises: as `decoded`."""
+    """Return the `@metadata` of a document's JSON. Raises the errors of `decoded`."""
     return decoded(document, _Document).metadata
 
 
@@ -96,7 +112,7 @@ class Tombstone(Element):
 
 
 class ConflictVersion(Element):
-    """doc: null or missing in a deletion."""
+    """One version of a document in conflict. `doc` is null or missing if the version is a deletion."""
 
     id: str
     change_vector: str
@@ -112,14 +128,18 @@ class Identity(Element):
 
 
 class ExchangeValue(Element):
-    """value: JSON in a text; a deletion has none."""
+    """A compare-exchange value. `value` is a string that contains JSON, and is missing in a deletion."""
 
     key: str
     value: str | None = None
 
 
 class CounterValues(msgspec.Struct, rename={"values": "@vals", "names": "@names", "database_ids": "@dbIds"}):
-    """values: by the name in lower case, value and etag for each database id; a text for a deleted counter."""
+    """The counters in a `CounterGroup`.
+
+    `values` maps each counter's lower-case name to a flat list with a value and an etag for each of `database_ids`. A
+    deleted counter has a string instead. `names` maps the lower-case names to their spelling.
+    """
 
     values: dict[str, list[int] | str]
     names: dict[str, str] = {}
@@ -133,7 +153,7 @@ class CounterGroup(Element):
 
 
 class CounterShare(Element):
-    """Version 4.1 has one for each node that has changed a counter."""
+    """One node's contribution to a counter. Dumps of RavenDB 4.1 have one for each node that has changed it."""
 
     doc_id: str
     name: str
@@ -148,7 +168,10 @@ class DeletedRange(Element):
 
 
 class SegmentPlace(Element, omit_defaults=True):
-    """expired: Pynori's own. By the name of a series of the document, the last time that retention has deleted."""
+    """Says to which document and time series a segment belongs.
+
+    Only Pynori writes `expired`. For each series of the document, it has the latest time that retention has deleted.
+    """
 
     doc_id: str
     name: str

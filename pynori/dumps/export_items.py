@@ -1,7 +1,11 @@
-"""The elements of a dump that come from one snapshot: documents, their versions, and what they carry.
+"""Produces the sections of a dump that are read from one snapshot of a database.
 
-Each method gives the pieces of one section, with a comma before each element. It gives b"" for what it passes over, so
-that the caller has its turn.
+These are the documents with their attachments, the revisions, tombstones, conflicts, counters and time series.
+`exporting.py` puts them into the file.
+
+Each section is an iterator of *pieces* of JSON, in which every element has a comma before it. For an item that is
+skipped, the iterator yields b"". The caller thus regains control regularly, even when nothing is written for a long
+time.
 """
 
 from __future__ import annotations
@@ -54,7 +58,11 @@ def element(value: object) -> bytes:
 
 
 class ItemExport:
-    """Raises: JavaScriptError when the script does not compile. The methods raise the engine's errors too."""
+    """The export of one snapshot's items.
+
+    The constructor raises JavaScriptError if the transform script does not compile. The methods may also raise the
+    engine's errors.
+    """
 
     def __init__(
         self,
@@ -64,17 +72,19 @@ class ItemExport:
         result: DumpResult,
         collections: Sequence[str] = (),
     ) -> None:
-        """collections: in a shard, the names of those that any shard has."""
+        """For a shard, `collections` has the names of the collections of all shards."""
         self._database = database
         self._snapshot = snapshot
         self._options = options
         self._result = result
         self._selection = Selection(database, options, result.clock)
         self._written: set[Content] = set()
-        self._skipped = defaultdict[int, int](int)  # bitmaps of the etags of documents; what they carry stays here too
+        # The etags of the skipped documents, as bitmaps. Their revisions, counters and time series are skipped too.
+        self._skipped = defaultdict[int, int](int)
         self._ranges = range_documents(database, snapshot, options, collections)
         self._unlisted = [name for type_name, name in _LISTS.items() if type_name not in options.types]
-        # A document without any of these words is written as it is.
+        # The marks are words that a document's JSON contains if it may need special treatment. A document without any
+        # of them is written as it is. With a script, the mark is b"", which every document contains.
         words = {"@attachments", EXPORT_TYPE, "Artificial, ", *self._unlisted}
         asked = {
             "@hilo": self._ranges,
@@ -90,6 +100,7 @@ class ItemExport:
         return {name: method() for name, method in zip(ITEM_SECTIONS, methods, strict=True)}
 
     def documents(self) -> Iterator[bytes]:
+        """Yield the section `Docs`: the stored documents, and then the HiLo documents (`hilo.py`)."""
         snapshot, options = self._snapshot, self._options
         chosen = (snapshot.of_collection(name) for name, *_ in snapshot.collections() if options.has_collection(name))
         for scan in chosen if options.collections else [snapshot.documents_since(0)]:
@@ -102,6 +113,7 @@ class ItemExport:
             yield b"," + json
 
     def _marked_documents(self, lines: bytes, marks: list[bytes]) -> Iterator[bytes]:
+        """Yield documents, given one per line, of which some contain a mark and may be skipped or changed."""
         plain, taken = [b""], []
         for line in lines[1:].split(b"\n"):
             if not any(map(line.__contains__, marks)):
@@ -128,13 +140,14 @@ class ItemExport:
         return bool(self._skipped.get(owner.etag // _BITMAP_ETAGS, 0) >> owner.etag % _BITMAP_ETAGS & 1)
 
     def _with_contents(self, kind: str, metadata: Metadata, json: bytes) -> Iterator[bytes]:
+        """Yield the contents of a document's attachments that have not been written yet, and then the document."""
         for each in (metadata.attachments or ()) if "Attachments" in self._options.types else ():
             self._result.count_attachment(kind, each.size)
             content = each.content
             if content in self._written:
                 continue
             if len(self._written) >= limits.DUMP_CONTENTS_KNOWN_MAX:
-                self._written.clear()  # a content may stand in a dump twice
+                self._written.clear()  # Bound the memory. It does no harm if a content is written twice.
             self._written.add(content)
             tag = f"{lower(metadata.id)}|d|{lower(each.name)}|{content.hash}|{lower(each.content_type or '')}"
             yield element({"@metadata": {EXPORT_TYPE: "Attachment"}, "Hash": each.hash, "Size": each.size, "Tag": tag})
@@ -145,7 +158,7 @@ class ItemExport:
         yield b"," + (with_metadata(json, dict.fromkeys(dropped)) if dropped else json)
 
     def revisions(self) -> Iterator[bytes]:
-        """The oldest first: RavenDB orders those of a document by their arrival."""
+        """Yield the revisions of each document, oldest first, because RavenDB orders them by their arrival."""
         for id in owners_of(self._snapshot, Kind.REVISION):
             if self._skipped and (owner := self._snapshot.newest(id)) is not None and self._is_skipped(owner):
                 yield b""
@@ -184,6 +197,7 @@ class ItemExport:
                     self._result.leave_out("Conflicts", what, "its document is in conflict; resolve that first")
 
     def _version(self, kind: str, head: StreamItem, **more: object) -> bytes:
+        """Return the element of a tombstone or of a version in conflict, or b"" if it is not exported."""
         if not self._options.has_collection(head.collection) or "Artificial" in head.flags:
             return b""
         self._result.count(kind)
@@ -192,6 +206,7 @@ class ItemExport:
         return element(more | shared | {"LastModified": head.last_modified})
 
     def _of_owners(self, kind: Kind, pieces: Callable[[StreamItem], Iterable[bytes]]) -> Iterator[bytes]:
+        """Yield `pieces(document)` for each exported document that has extensions of this kind."""
         for owner in filter(None, map(self._snapshot.newest, owners_of(self._snapshot, kind))):
             is_taken = owner.kind != "tombstone" and self._options.has_collection(owner.collection)
             yield from pieces(owner) if is_taken and not self._is_skipped(owner) else [b""]
@@ -209,7 +224,7 @@ class ItemExport:
                 counter = Counter.of(row)
                 group.names[lower(counter.name)] = counter.name
                 group.values[lower(counter.name)] = [counter.value, row.etag]
-                if counter.value == VALUE_MIN:  # RavenDB cannot read this number, but two halves of it
+                if counter.value == VALUE_MIN:  # RavenDB cannot read this number, so write it as two halves.
                     group.values[lower(counter.name)] = [VALUE_MIN // 2, row.etag] * 2
                     group.database_ids = [self._database.id, "A" * len(self._database.id)]
             self._result.count("Counters")

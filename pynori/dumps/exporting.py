@@ -1,4 +1,8 @@
-"""Exports a dump: puts its sections in order, compresses them, and encrypts them if a key is given."""
+"""Exports a database as a dump: puts the sections in order, compresses them, and encrypts them if a key is given.
+
+`export_items.py` produces the sections that come from a snapshot, and this module adds those of the `Catalog`. The file
+is yielded in pieces, so that it can be streamed.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +40,10 @@ _ZSTD: dict[int, int] = {zstd.CompressionParameter.compression_level: 1, zstd.Co
 def export_pieces(
     database: Database, snapshot: DocumentSnapshot, catalog: Catalog, options: DumpOptions, result: DumpResult
 ) -> Iterator[bytes]:
-    """The bytes of the file. Each step blocks for a short while, and may give b"". Raises: PynoriError, EngineError."""
+    """Yield the bytes of the dump's file. Each step blocks for a short while, and may yield b"".
+
+    Raises PynoriError or EngineError.
+    """
     yield from file_pieces(ItemExport(database, snapshot, options, result).sections(), catalog, options, result)
 
 
@@ -58,6 +65,7 @@ def file_pieces(
 
 
 def gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    """Join small pieces into larger ones, each bounded in its size and in the number of pieces that it joins."""
     held, size_bytes = [], 0
     for piece in pieces:
         held.append(piece)
@@ -71,6 +79,8 @@ def gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:
 def _text(
     items: Mapping[str, Iterator[bytes]], catalog: Catalog, options: DumpOptions, result: DumpResult
 ) -> Iterator[bytes]:
+    """Yield the uncompressed JSON of the dump."""
+
     def pairs(kind: str, values: Iterable[tuple[str, str]]) -> Iterator[bytes]:
         for key, value in values:
             result.count(kind, 1, len(value))
@@ -93,7 +103,8 @@ def _text(
         "TimeSeries": items["TimeSeries"],
     }
     for name, pieces in sections.items():
-        # Behind the documents, or RavenDB would add revisions; before the conflicts, or it would resolve them.
+        # The record comes after the documents, or its settings would make RavenDB create revisions of them. It comes
+        # before the conflicts, or RavenDB would resolve those.
         if name == "Conflicts" and catalog.record is not None:
             result.begin("DatabaseRecord")
             result.count("DatabaseRecord")

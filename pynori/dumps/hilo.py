@@ -1,4 +1,9 @@
-"""The documents that count HiLo ids. Neither an import nor an export may set a range back."""
+"""Handles the HiLo documents of a dump.
+
+Clients make new ids from ranges of numbers. For each prefix of ids, a server stores the highest number that it has
+given out in the field `Max` of a document in the collection `@hilo`. Neither an import nor an export may lower that
+number, or new documents would get the ids of existing ones.
+"""
 
 from __future__ import annotations
 
@@ -17,6 +22,7 @@ from pynori.text.filters import lower
 
 
 def highest_number(document: bytes) -> int:
+    """Return the `Max` of a HiLo document, or 0 if it has no valid one."""
     text = bytes(members_of(document).get("Max", b""))
     return int(text) if text.isdigit() and len(text) < 20 else 0
 
@@ -24,10 +30,12 @@ def highest_number(document: bytes) -> int:
 def range_documents(
     database: Database, snapshot: DocumentSnapshot, options: DumpOptions, collections: Sequence[str]
 ) -> dict[str, bytes]:
-    """By their id in lower case: those that an export adds, or writes in the place of the stored ones.
+    """Return the HiLo documents that an export adds, or writes in place of the stored ones, by their lower-case ids.
 
-    A folder counts its ids without such documents, and an export of some collections needs theirs.
-    A shard gets the `collections` of all shards, and returns only the documents that belong to it.
+    There are two reasons for them. An embedded database counts its ids without such documents, so they have to be made
+    up. And an export of only some collections must still have the HiLo documents of those.
+
+    A shard is given the `collections` of all shards, and returns only the documents that belong to it.
     """
     names = (*collections, *(name for name, *_ in snapshot.collections()))
     tags = {id_prefix(name)[:-1] for name in names if options.has_collection(name)}

@@ -1,7 +1,10 @@
-"""Stores the record, the indexes, the identities and the compare-exchange values of a dump.
+"""Imports the catalog of a dump: its record, indexes, identities, compare-exchange values and subscriptions.
 
-The record and the indexes wait for the end of the dump. So no rule expires, trims, resolves or rolls up what has only
-half arrived, and an index is built once.
+The record and the indexes are held in memory until the end of the dump. Otherwise a rule of the record could expire,
+trim, resolve or roll up data that has only half arrived. It also means that each index is built once, over all
+documents.
+
+The other items are stored as they come, in groups of concurrent calls.
 """
 
 from __future__ import annotations
@@ -23,7 +26,9 @@ from pynori.indexes.definition import REPLACEMENT_PREFIX
 
 
 class CatalogImport:
-    """`flush` ends a section, and `finish` the import."""
+    """Imports the catalog of one dump. Call `flush` at the end of each section, and `finish` at the end of the
+    import.
+    """
 
     def __init__(self, writes: Writes, target: CatalogTarget) -> None:
         self._writes = writes
@@ -37,6 +42,7 @@ class CatalogImport:
         self._calls_bytes = 0
 
     def _hold(self, kind: str, text: bytes) -> None:
+        """Count an element that stays in memory until `finish`. Raises LimitExceeded if those take too much."""
         self._result.count(kind, 1, len(text))
         if self._held_bytes + len(text) > limits.DUMP_WAITING_SIZE_BYTES_MAX:
             limit = f"DUMP_WAITING_SIZE_BYTES_MAX ({limits.DUMP_WAITING_SIZE_BYTES_MAX})"
@@ -48,6 +54,7 @@ class CatalogImport:
         self._record |= decoded(text, dict[str, Any])
 
     def add_index(self, text: bytes, is_legacy: bool) -> None:
+        """Keep an index definition for `finish`. A pending replacement of an index takes the place of the original."""
         self._hold("Indexes", text)
         found = legacy.index_of(text) if is_legacy and b'"IndexDefinition"' not in text else definition_of(text)
         if found is None:
@@ -79,6 +86,7 @@ class CatalogImport:
         self._call(kind, f"compare-exchange value '{value.key}'", text, put)
 
     def _call(self, kind: str, what: str, text: bytes, work: Callable[[], Awaitable[None]]) -> None:
+        """Queue a call that stores one item. `kind` and `what` describe the item in the result if it is refused."""
         self._result.count(kind, 1, len(text))
         self._calls.append((kind, what, work))
         self._calls_bytes += len(text)
@@ -86,7 +94,7 @@ class CatalogImport:
             self.flush()
 
     def flush(self) -> None:
-        """The calls wait side by side, so the cluster agrees on them together."""
+        """Run the queued calls concurrently, so that the cluster can commit them together."""
         calls, self._calls, self._calls_bytes = self._calls, [], 0
         errors = self._writes.on_loop(lambda: asyncio.gather(*(work() for _, _, work in calls), return_exceptions=True))
         for (kind, what, _), error in zip(calls, errors, strict=True):
@@ -95,6 +103,7 @@ class CatalogImport:
                     raise error
 
     def finish(self) -> None:
+        """Store the record, and then the indexes."""
         options, on_loop, indexes = self._options, self._writes.on_loop, self._target.indexes
         for name, value in self._record.items():
             if name not in BOOKKEEPING and options.has_record_part(option_of(name)) and is_set(name, value):

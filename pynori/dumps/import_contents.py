@@ -1,4 +1,9 @@
-"""Stores the bytes of a dump's attachments, which come before the documents that name them."""
+"""Imports the contents of a dump's attachments.
+
+A *content* is the bytes of an attachment, which are stored once under their hash. In a dump, a content comes before the
+first document or revision that lists it. `ContentImport.store` stores it then, and `attachments` later tells which
+attachments of a document have their contents.
+"""
 
 from __future__ import annotations
 
@@ -17,15 +22,22 @@ from pynori.dumps.writes import Write, Writes
 
 
 class ContentImport:
-    """The caller keeps the sweeper of unused contents away."""
+    """Imports the contents of one dump.
+
+    The caller must pause the sweeper that deletes unused contents, because each is unused until its document arrives.
+    """
 
     def __init__(self, writes: Writes) -> None:
         self._writes = writes
         self._is_wanted = "Attachments" in writes.options.types
-        self._recent: set[Content] = set()  # stored, or on their way
+        self._recent: set[Content] = set()  # Contents that are stored, or are in a pending write.
 
     def store(self, kind: str, content: Content, pieces: Iterable[bytes]) -> None:
-        """pieces: raise at their end unless they have the hash. Nothing is stored under it before that."""
+        """Store one content, unless the options exclude attachments.
+
+        `pieces` yields its bytes, and must raise at its end if they do not match the hash. Nothing is stored under the
+        hash before that.
+        """
         if not self._is_wanted:
             return
         check_size(content.size_bytes)
@@ -44,7 +56,7 @@ class ContentImport:
         uploads = Uploads(self._writes.database.contents, inline_bytes_max=0)
 
         async def store() -> None:
-            with closing(uploads):  # what it holds from here on belongs to the loop
+            with closing(uploads):  # From here on, `uploads` holds state of the event loop, so it is closed there.
                 await uploads.finish()
                 await uploads.store()
 
@@ -57,7 +69,9 @@ class ContentImport:
         on_loop(store)
 
     def attachments(self, kind: str, metadata: Metadata) -> list[ListedAttachment]:
-        """Those of a document or a revision whose bytes are here. The others are left out."""
+        """Return those attachments of a document or a revision whose contents are available. Report the rest as left
+        out.
+        """
         found = []
         for each in (metadata.attachments or ()) if self._is_wanted else ():
             self._writes.result.count_attachment(kind, each.size)
@@ -76,6 +90,7 @@ class ContentImport:
         return self._is_stored(content)
 
     def _is_stored(self, content: Content) -> bool:
+        """Return whether the database has a content, and whether its last chunk fits the size that the dump claims."""
         with closing(self._writes.database.snapshot()) as snapshot:
             last = snapshot.extensions(Kind.CONTENT, content.digest.hex(), descending=True, count=1, bodies=False)
             rest_bytes = content.size_bytes - (content.chunk_count - 1) * CHUNK_SIZE_BYTES

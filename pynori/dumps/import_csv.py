@@ -1,4 +1,9 @@
-"""Imports a CSV file by the rules of RavenDB's route, which types each value alone. `pynori.importer` types columns."""
+"""Imports a CSV file by the rules of RavenDB's route for CSV imports.
+
+Each line becomes a document. The type of each value is guessed from that value alone: a number, `true`, `false`, `null`
+or an array is taken as JSON, an empty value is null, and anything else is a string. (`pynori.importer` instead chooses
+one type for each column.)
+"""
 
 from __future__ import annotations
 
@@ -38,7 +43,11 @@ class _Options(Element):
 def run_csv_import(
     file: IO[bytes], options: bytes, collection: str, separator: str, writes: Writes, report: Callable[[], None]
 ) -> None:
-    """As `run_import`. options: JSON. collection: of the rows that name none. separator: as of a Batch."""
+    """Import a CSV file. Like `run_import`, this blocks, closes `writes`, and calls `report` now and then.
+
+    `options` is the JSON of the CSV options. `collection` is used for the rows that name none. `separator` is the
+    database's separator for the parts of generated ids, as in `Batch.separator`.
+    """
     progress, result = Progress(writes.result, 0, report), writes.result
     try:
         with closing(writes):
@@ -73,7 +82,7 @@ def _records(file: IO[bytes], options: _Options) -> Iterator[Record]:
 
 
 def _paths(heading: Record | None) -> list[list[str]]:
-    """A dot in a name leads into an object."""
+    """Return the path of each column in a document. A dot in a column's name leads into a nested object."""
     if heading is None or heading.problem:
         raise BrokenFile("the file is empty" if heading is None else f"line {heading.line}: {heading.problem}")
     names = ["@metadata." + name if name in ("@id", "@collection") else name for name in heading.cells]

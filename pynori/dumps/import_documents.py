@@ -1,4 +1,13 @@
-"""Stores the documents of a dump with their attachments. Each keeps its time, and gets a new change vector."""
+"""Imports the documents of a dump, with their attachments.
+
+Each document keeps its time of modification, and gets a new change vector.
+
+There are two paths. If the options neither filter nor transform documents, the engine takes runs of plain documents
+straight from the dump's text (`short_cut`). Any other document goes through `add`, which decodes its metadata and
+applies the filters, and `flush`, which runs the transform script and writes it.
+
+A write with `Flag.INTERIM` creates no revision.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +35,7 @@ KIND = "Documents"
 
 
 class DocumentImport:
-    """`add` each document, and `flush` whenever `is_full` and at the end."""
+    """Imports the documents of one dump. Call `add` for each, and `flush` whenever `is_full` is true and at the end."""
 
     def __init__(self, writes: Writes, contents: ContentImport) -> None:
         self._writes = writes
@@ -34,16 +43,18 @@ class DocumentImport:
         self._options = options = writes.options
         self._selection = Selection(writes.database, options, writes.result.clock)
         self._flags = int(Flag.INTERIM) if options.skip_revision_creation else 0
-        # A new revision would push out one of those that the dump brings.
+        # The flags for a document that has revisions in the dump. A new revision could push one of those out.
         self._flags_with_history = int(Flag.INTERIM) if "RevisionDocuments" in options.types else self._flags
-        self._waiting: list[tuple[Metadata, bytes]] = []  # for the script
+        self._waiting: list[tuple[Metadata, bytes]] = []  # The documents that `flush` has yet to transform and write.
         self._waiting_bytes = 0
 
     @property
     def short_cut(self) -> ShortCut | None:
+        """The fast path for `DumpReader.elements`, or None if the options require a look at each document."""
         return None if self._options.looks_at_documents or self._options.collections else self._take_plain
 
     def _take_plain(self, text: bytes, start: int) -> int:
+        """Add the run of plain documents at `start` to the current batch, and return the offset after it."""
         batch = self._writes.batch
         before = len(batch)
         end = self._add_plain(text, start, batch)
@@ -58,6 +69,7 @@ class DocumentImport:
         return add_dumped(batch, text, start, self._flags_with_history)
 
     def _each_of(self, run: bytes) -> list[Write]:
+        """Return one write for each document of a run that was refused as a whole."""
         writes, start = [], 0
         while (end := object_end(run, start)) >= 0:
             with self._writes.item(KIND, "a document"):
@@ -77,7 +89,10 @@ class DocumentImport:
             self._skip(metadata)
 
     def _skip(self, metadata: Metadata) -> None:
-        """Its counters and time series come later, and must not reach a stored document of the same id."""
+        """Count a document as skipped, and protect a stored document with the same id.
+
+        The skipped document's counters and time series come later in the dump, and must not be added to the stored one.
+        """
         self._writes.result.skip(KIND)
         if metadata.has_flag("HasCounters") or metadata.has_flag("HasTimeSeries"):
             with snapshot_with(self._writes.database, metadata.id) as snapshot:
@@ -85,13 +100,14 @@ class DocumentImport:
                     self._writes.spared.add(lower(metadata.id))
 
     def _takes(self, metadata: Metadata, json: bytes) -> bool:
+        """Return whether to import a document. A HiLo document is skipped if it would lower the stored number."""
         if metadata.collection == "@hilo" and metadata.id.lower().startswith(ID_PREFIX.lower()):
             with snapshot_with(self._writes.database, metadata.id) as snapshot:
                 present = snapshot.get(metadata.id)
             if present is not None and highest_number(present.json) > highest_number(json):
                 return False
         if metadata.has_flag("Artificial") and "Indexes" in self._options.types:
-            return False  # its index writes it anew, under another id
+            return False  # Its index will write it again, under another id.
         return self._options.has_collection(metadata.collection_name) and self._selection.takes(metadata)
 
     @property
@@ -99,7 +115,7 @@ class DocumentImport:
         return self._waiting_bytes > (limits.DUMP_PIECE_SIZE_BYTES if self._options.script else 0)
 
     def flush(self) -> None:
-        """Raises: JavaScriptError."""
+        """Transform and write the waiting documents. Raises JavaScriptError if the script fails."""
         waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
         for metadata, json in self._selection.transformed(waiting):
             if json is None:
@@ -128,14 +144,18 @@ class DocumentImport:
             batch.delete(id)
             put(batch)
 
-        # An id that has moved to another collection comes before the tombstone that it has left in the old one.
+        # A document whose id has moved to another collection comes before the tombstone that it has left in the old
+        # one. So if tombstones are imported and the put is refused, delete the stored document and try again.
         write = Write(KIND, f"document '{id}'", put, on_left_out=partial(self._note_refusal, metadata))
         if "Tombstones" not in self._options.types:
             return write
         return write._replace(instead=lambda: [write._replace(add=replace)])
 
     def _note_refusal(self, metadata: Metadata) -> None:
-        """Remember the id if a later section could write to it. Counters and time series need a stored document."""
+        """Remember the id of a refused document, if later sections of the dump could otherwise write under it.
+
+        Revisions can always do so. Counters and time series can only if a document with that id is stored.
+        """
         if not metadata.id or len(metadata.id.encode()) > limits.ID_SIZE_BYTES_MAX:
             return
         with snapshot_with(self._writes.database, metadata.id) as snapshot:

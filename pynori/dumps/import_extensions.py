@@ -1,4 +1,9 @@
-"""Stores the counters and time series of a dump, under documents that are stored already."""
+"""Imports the counters and time series of a dump. Their documents come earlier in the dump, and are already stored.
+
+Counters come in one of two forms. A *group* has whole counters of one document. Dumps of RavenDB 4.1 instead have
+*shares*, each of which is one node's contribution to one counter, and which have to be added up. Time series come in
+*segments* (`segments.py`).
+"""
 
 from __future__ import annotations
 
@@ -21,17 +26,24 @@ from pynori.text.filters import lower
 
 
 class ExtensionImport:
-    """Values replace those that are there, so a second import adds nothing."""
+    """Imports the counters and time series of one dump.
+
+    Imported values replace the stored ones instead of adding to them, so importing a dump twice does no harm.
+    """
 
     def __init__(self, writes: Writes) -> None:
         self._writes = writes
         self._first_etag = writes.database.last_etag + 1
         self._shares = Counter[tuple[str, str]]()  # by id and name
-        self._last_begun: set[tuple[str, str]] = set()  # the counters of the last step of shares
+        self._last_begun: set[tuple[str, str]] = set()  # The counters that the last `flush_shares` has written.
         self._has_segments = False
 
     def _takes(self, kind: str, id: str, count: int, size_bytes: int, is_deletion: bool = False) -> bool:
-        """Raises: InvalidArgument when its document is refused or unexpectedly missing; DocumentConflict."""
+        """Count an item of the document `id` as read, and return whether to import it.
+
+        Raises InvalidArgument if that document was refused or is unexpectedly missing, and DocumentConflict if it is in
+        conflict.
+        """
         options, result = self._writes.options, self._writes.result
         result.count(kind, count, size_bytes)
         self._writes.require_accepted(id)
@@ -60,7 +72,7 @@ class ExtensionImport:
             self._add("Counters", "the counters", counter_command(group.doc_id, operations))
 
     def add_share(self, text: bytes) -> None:
-        """`flush_shares` ends their section."""
+        """Add one share to the running sum of its counter. Call `flush_shares` at the end of the section."""
         share = decoded(text, CounterShare)
         if self._takes("Counters", share.doc_id, 1, len(text)):
             self._shares[lower(share.doc_id), share.name] += share.value
@@ -68,7 +80,9 @@ class ExtensionImport:
             self.flush_shares()
 
     def flush_shares(self) -> None:
-        """The first share of a counter replaces its value, and the later ones add to it."""
+        """Write the sums of the shares so far. The first sum of a counter replaces its value, and later ones
+        add to it.
+        """
         shares, self._shares, begun = self._shares, Counter(), set()
         for (id, name), value in shares.items():
             with snapshot_with(self._writes.database, id) as snapshot:
@@ -85,7 +99,9 @@ class ExtensionImport:
     def _is_from_before(self, counter: StreamItem) -> bool:
         """Return whether a stored counter is older than this import.
 
-        Shards have etags of their own. But the shares of one counter follow each other, so they span at most two steps.
+        In an unsharded database, its etag tells. Each shard has etags of its own, so that fails there. But the shares
+        of one counter are adjacent in the dump and span at most two flushes, so it is enough to check the previous
+        flush.
         """
         if self._writes.database.neighbours is None:
             return counter.etag < self._first_etag

@@ -1,4 +1,9 @@
-"""Stores the revisions, the conflicts and the deletions of a dump."""
+"""Imports the revisions, the conflicts and the tombstones of a dump.
+
+Revisions and versions in conflict keep their change vectors. They are therefore written as *items*, the form in which
+replication brings them, instead of as ordinary puts. A tombstone becomes an ordinary deletion of the document,
+revision, attachment or counter that it names, if the database has that.
+"""
 
 from __future__ import annotations
 
@@ -131,6 +136,7 @@ class VersionImport:
             self.flush_conflicts()
 
     def flush_conflicts(self) -> None:
+        """Write the versions that `add_conflict` has held back, which puts their documents in conflict."""
         rivals, self._rivals, self._begun, self._conflicts_bytes = self._rivals, [], set(), 0
         for write in rivals:
             self._writes.add(write)
@@ -153,6 +159,10 @@ class VersionImport:
             self._writes.add(Write("Tombstones", f"the deletion of '{tombstone.key}'", add))
 
     def _deletion(self, snapshot: DocumentSnapshot, id: str, tombstone: Tombstone) -> Callable[[Batch], None] | None:
+        """Return a function that adds the deletion of a tombstone's document to a batch, or None if none is needed.
+
+        If the document's latest revision already records a deletion, this one creates no further revision.
+        """
         present = snapshot.newest(id)
         if present is None or lower(tombstone.collection or present.collection) != lower(present.collection):
             return None

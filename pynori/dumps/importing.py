@@ -1,4 +1,9 @@
-"""Imports a dump: leads each element to the part that stores its kind."""
+"""Imports a dump: reads its sections in order, and hands each element to the importer for its kind.
+
+`reader.py` splits the file into *sections*, such as `Docs`, and their *elements*, which are JSON objects. The
+`import_*` modules turn elements into writes, and `writes.py` commits those in batches. An element that is refused is
+left out and reported in the result. Any other error ends the import.
+"""
 
 from __future__ import annotations
 
@@ -27,9 +32,10 @@ _NAMES = [
 
 
 def run_import(file: IO[bytes], target: CatalogTarget, writes: Writes, report: Callable[[], None]) -> None:
-    """Blocks, and closes `writes`. What was read before an error stays. Raises: PynoriError.
+    """Import a dump, and close `writes`. This blocks. If it raises a PynoriError, what was read before stays stored.
 
-    The caller pauses the sweeper of contents. report: called now and then; it may raise to end the import.
+    The caller must pause the sweeper of unused attachment contents. `report` is called now and then, and may raise to
+    end the import.
     """
     progress = Progress(writes.result, writes.options.items_per_s_max, report)
     with closing(writes), open_dump(file, writes.options.key, progress) as reader:
@@ -76,16 +82,22 @@ class _Import:
                 else:
                     self._pass_over(keeps_contents=type_name == "Documents" and "RevisionDocuments" in types)
         finally:
-            self._versions.flush_conflicts()  # one version alone would look like the document
+            # Even after an error: a conflict with only one version stored would look like an ordinary document.
+            self._versions.flush_conflicts()
             self._writes.settle()
         self._catalog.finish()
 
     def _pass_over(self, keeps_contents: bool) -> None:
+        """Skip a section that the options exclude.
+
+        With `keeps_contents`, still store its attachment contents, because revisions may refer to them.
+        """
         for _ in self._reader.elements():
             if keeps_contents and self._reader.content is not None:
                 self._contents.store("RevisionDocuments", self._reader.content, self._reader.raw)
 
     def _store(self, section: str, kind: str) -> None:
+        """Import all elements of one section, and wait until they are stored. `kind` is its name in the result."""
         reader, documents, result = self._reader, self._documents, self._writes.result
         add = with_our_errors(self._adders.get(section) or partial(self._refuse, kind))
         result.begin(kind)
@@ -121,12 +133,13 @@ class _Import:
             self._versions.add_revision(json)
 
     def _add_old_attachment(self, text: bytes) -> None:
+        """Import an attachment of RavenDB 3.5, which had no document, together with a new document that holds it."""
         upload, document = legacy.attachment_of(text)
         self._contents.store("Documents", upload.content, [upload.inline])
         self._documents.add(document)
 
 
 def _name_of(element: bytes) -> str:
-    """For a message, also about an element that cannot be decoded."""
+    """Return the id or name of an element for a message. It is found by a pattern, since decoding may have failed."""
     found = next(filter(None, (pattern.search(element) for pattern in _NAMES)), None)
     return "an element" if found is None else f"'{found[1].decode(errors='replace')}'"

@@ -1,4 +1,9 @@
-"""Index definitions in the form of a dump, and back."""
+"""Converts index definitions from and to their form in a dump.
+
+A static index has the same form as in a client's request. An automatic index has a form of RavenDB's own, which is
+converted field by field. Only simple ones are converted. Leaving out the others does no harm, because the next query
+that needs one creates it again.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +46,10 @@ class _Automatic(Element):
 
 
 def definition_of(text: bytes) -> dict[str, Any] | AutoIndexDefinition:
-    """A static one comes as clients send it. Raises: as `decoded`."""
+    """Parse an element of the section `Indexes`. A static index is returned as the dictionary that a client would send.
+
+    Raises the errors of `decoded`, and InvalidArgument for an automatic index that is not simple.
+    """
     index = decoded(text, _Index)
     if not index.type.startswith("Auto"):
         return decoded(index.index_definition, dict[str, Any])
@@ -51,7 +59,8 @@ def definition_of(text: bytes) -> dict[str, Any] | AutoIndexDefinition:
     whole = AutoIndexDefinition.of(given.collections[0], fields, groups)
     if whole.name == given.name:
         return whole
-    # RavenDB keeps the plain values of a searched field too, and does not say so in the name.
+    # The names differ because RavenDB also indexes the plain values of a searched field, without saying so in the
+    # index's name. Leave those values out.
     narrow = (replace(each, plain=not (each.search or each.exact or each.highlighting)) for each in fields)
     return AutoIndexDefinition.of(given.collections[0], narrow, groups)
 
@@ -76,7 +85,7 @@ def without_analyzers(definition: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def automatic_element(definition: AutoIndexDefinition) -> dict[str, Any]:
-    """Raises: InvalidArgument when a dump has no form for it."""
+    """Return the element for an automatic index. Raises InvalidArgument if a dump has no form for it."""
     fields = []
     for each in definition.fields.values():
         if each.spatial or each.vectors or each.aggregation not in _AGGREGATIONS or "(" in each.name:

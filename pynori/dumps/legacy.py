@@ -1,4 +1,8 @@
-"""Turns the elements of version 3.5 into those of today."""
+"""Converts the elements of a dump of RavenDB 3.5 to their present form.
+
+In that version, metadata had other names, such as `Raven-Entity-Name` for the collection. A revision was a document
+with an id like `users/1/revisions/3`, and an attachment belonged to no document.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,8 @@ from pynori.documents.uploads import Upload
 from pynori.dumps.elements import Element, ListedAttachment, decoded
 from pynori.errors import InvalidArgument
 
-FILES_PREFIX = "files/"  # before the key of an attachment, in the id of the document that gets it
+# The document that is created for an attachment has this prefix and the attachment's key as its id.
+FILES_PREFIX = "files/"
 SERVER_IDENTITIES = ("Raven/Etag", "IndexId", "Raven/Subscriptions/")
 _OBSOLETE = (
     "@etag", "Raven-Entity-Name", "Last-Modified", "Raven-Last-Modified", "Non-Authoritative-Information",
@@ -57,7 +62,11 @@ class _Index(msgspec.Struct):
 
 
 def document_of(text: bytes) -> tuple[bytes | None, bool]:
-    """The document, or None for the marker of a deletion; and whether it is a revision. Raises: as `decoded`."""
+    """Convert a document, and return its JSON and whether it is a revision.
+
+    The JSON is None if the element only marks a deletion. Raises the errors of `decoded`, and InvalidArgument for a
+    document that holds a setting of the old server.
+    """
     old = decoded(text, _Document).metadata
     id = str(old.get("@id") or "")
     if old.get("Raven-Delete-Marker"):
@@ -81,7 +90,7 @@ def document_of(text: bytes) -> tuple[bytes | None, bool]:
 
 
 def _moment(given: object) -> object:
-    """Some times have the form of HTTP."""
+    """Convert a date in the format of HTTP headers to ISO 8601. Return any other value unchanged."""
     try:
         return parsedate_to_datetime(str(given)).isoformat()
     except (ValueError, OverflowError):
@@ -89,7 +98,9 @@ def _moment(given: object) -> object:
 
 
 def attachment_of(text: bytes) -> tuple[Upload, bytes]:
-    """An attachment stood alone. Returns its content, and a document for it. Raises: as `decoded`."""
+    """Convert an attachment, and return its content and a new document that holds it. Raises the errors of
+    `decoded`.
+    """
     old = decoded(text, _Attachment)
     upload = Upload.of(old.data)
     content_type = str(old.metadata.get("Content-Type") or "")
@@ -102,7 +113,10 @@ def attachment_of(text: bytes) -> tuple[Upload, bytes]:
 
 
 def index_of(text: bytes) -> dict[str, Any] | None:
-    """None: the server has made it for itself. Raises: as `decoded`."""
+    """Convert an index definition, or return None for one that the server had created for itself.
+
+    Raises the errors of `decoded`.
+    """
     index = decoded(text, _Index)
     if index.name.startswith(("Raven/", "Auto/")):
         return None

@@ -1,4 +1,9 @@
-"""Combines a part of a dump's record with the one that the target has, so that an import removes none of its rules."""
+"""Merges a configuration in a dump's database record with the one that the target database already has.
+
+A *part* is one field of the record, such as `Revisions` or `TimeSeries`. Many parts have a rule for each collection.
+The imported rules win, but the target keeps its rules for the collections that the dump does not name, so an import
+never removes one.
+"""
 
 from collections.abc import Mapping
 from typing import Any
@@ -38,7 +43,9 @@ def merge_configuration(field: str, stored: object, imported: Configuration) -> 
 
 
 def _table(configuration: Configuration, member: str) -> Mapping[str, Any]:
-    """Return the rules of a member by collection. Versions up to 0.2.0 stored schemas unchecked."""
+    """Return the rules of a member by collection, without malformed ones. Versions up to 0.2.0 stored schemas
+    unchecked.
+    """
     table = configuration.get(member)
     if not isinstance(table, Mapping):
         return {}
@@ -46,7 +53,10 @@ def _table(configuration: Configuration, member: str) -> Mapping[str, Any]:
 
 
 def _disable_one_by_one(schemas: Configuration) -> Configuration:
-    """Return a configuration with the same effect whose switch for all schemas is not used."""
+    """Return an equivalent schema configuration that disables each schema by itself instead of all at once.
+
+    It can then be merged with a configuration that is enabled.
+    """
     if not schemas.get("Disabled"):
         return schemas
     table = _table(schemas, "ValidatorsPerCollection")
@@ -55,7 +65,11 @@ def _disable_one_by_one(schemas: Configuration) -> Configuration:
 
 
 def _merge_client(stored: Configuration, imported: Configuration) -> Configuration:
-    """Keep the target's separator. Without it, documents that its clients save under a prefix overwrite each other."""
+    """Merge client configurations, and keep the target's IdentityPartsSeparator.
+
+    Its clients end an id with the separator to have the id completed. With another separator, those documents would
+    overwrite each other.
+    """
     if stored.get("Disabled") or not stored.get(SEPARATOR):
         return imported
     if imported.get("Disabled"):

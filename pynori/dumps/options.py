@@ -1,4 +1,4 @@
-"""What an import or an export of a dump covers."""
+"""The options of an import or an export of a dump: which types of items and which collections it covers, and how."""
 
 from __future__ import annotations
 
@@ -42,11 +42,12 @@ class _Given(msgspec.Struct, rename="pascal"):
 
 @dataclass(frozen=True, slots=True)
 class DumpOptions:
-    """The options of RavenDB's smuggler, and those of a restore."""
+    """The options of RavenDB's smuggler, which is its tool for imports and exports, and those that a restore adds."""
 
     types: frozenset[str] = DEFAULT_TYPES
-    record_parts: frozenset[str] | None = None  # in lower case; None: all
-    collections: frozenset[bytes] = field(default_factory=frozenset)  # their keys; without any, all
+    record_parts: frozenset[str] | None = None  # The lower-case names of the record's parts. None means all.
+    # The keys (`key_of`) of the collections to cover. An empty set means all.
+    collections: frozenset[bytes] = field(default_factory=frozenset)
     include_expired: bool = True
     include_artificial: bool = False
     include_archived: bool = True
@@ -56,7 +57,7 @@ class DumpOptions:
     key: Key | None = None
     is_gzip: bool = False
     items_per_s_max: int = 0  # 0: no bound
-    is_restore: bool = False  # the file's settings come too
+    is_restore: bool = False  # A backup is being restored, so the file's settings are imported too.
     disable_tasks: bool = True
     # What the caller may do. Parts that need more are left out.
     is_admin: bool = True
@@ -64,13 +65,13 @@ class DumpOptions:
 
     @classmethod
     def for_restore(cls, disable_tasks: bool = False, skip_indexes: bool = False) -> DumpOptions:
-        """For the last file of a chain of backups."""
+        """Return the options for restoring the last file of a chain of backups."""
         types = TYPES - {"Indexes"} if skip_indexes else TYPES
         return cls(types, skip_revision_creation=True, is_restore=True, disable_tasks=disable_tasks)
 
     @classmethod
     def from_json(cls, json: bytes) -> DumpOptions:
-        """As clients send them; a name may begin in lower case. Raises: InvalidArgument."""
+        """Parse the options that a client has sent. A name may begin in lower case. Raises InvalidArgument."""
         try:
             named = msgspec.json.decode(json.removeprefix(b"\xef\xbb\xbf").strip() or b"{}", type=dict)
             given = msgspec.convert({name[:1].upper() + name[1:]: each for name, each in named.items()}, _Given)
@@ -115,7 +116,10 @@ class DumpOptions:
 
 
 def types_of(names: str | Iterable[str]) -> frozenset[str]:
-    """Raises: InvalidArgument."""
+    """Return the canonical names for a list of item types, or for a string with commas between them.
+
+    Raises InvalidArgument for an unknown type.
+    """
     words = [word for word in _words(names) if word.lower() not in ("none", "unknown")]
     for word in words:
         if word.lower() not in _TYPE_NAMES:

@@ -1,4 +1,4 @@
-"""What a dump contains: its collections with their first documents, its indexes, and the number of other items."""
+"""Summarizes a dump without importing it: its collections with their first documents, its indexes, and item counts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from pynori.dumps.elements import decoded, metadata_of
 from pynori.dumps.reader import SECTIONS, DumpReader, open_dump
 from pynori.errors import InvalidArgument
 
-ITEMS_MAX = 100_000  # reading ends there, after about a second
+ITEMS_MAX = 100_000  # The preview stops after this many elements, which take about a second.
 NAMES_MAX = 200  # of collections, and of indexes
 
 
@@ -37,7 +37,11 @@ class _Index(msgspec.Struct, rename="pascal"):
 
 
 def preview(file: IO[bytes], check: Callable[[], None]) -> Preview:
-    """Blocks, and stores nothing. check: is called now and then. Raises: InvalidArgument for another file."""
+    """Read the beginning of a dump, and return its summary. This blocks, and calls `check` now and then.
+
+    Raises InvalidArgument if the file is not a dump. Damage after the first element is reported in `Preview.error`
+    instead.
+    """
     found = Preview()
     try:
         with open_dump(file, None, check) as reader:
@@ -50,7 +54,7 @@ def preview(file: IO[bytes], check: Callable[[], None]) -> Preview:
 
 
 def _read(reader: DumpReader, found: Preview) -> bool:
-    """Returns whether it has read all."""
+    """Add up to ITEMS_MAX elements to the preview, and return whether that was the whole file."""
     left = ITEMS_MAX
     for section in reader.sections():
         for text in reader.elements():

@@ -1,4 +1,12 @@
-"""Cuts a dump into sections, elements and the raw bytes between them, in one pass and in bounded memory."""
+"""Splits a dump into sections and elements, in one pass and in bounded memory.
+
+A dump is one JSON object. Its members are *sections*, such as `Docs`, and a section is an array of objects, its
+*elements*. An ordinary JSON parser cannot read it, because some elements are followed by raw bytes: the *content* of an
+attachment, or a *segment* of a time series. FORMAT.md has the details.
+
+`DumpReader` therefore scans the text itself, and yields each element as undecoded JSON. It keeps only a window of the
+decompressed file in memory.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +31,7 @@ from pynori.importer.source import peeked, unpacked
 from pynori.security.keys import Key
 from pynori.security.sealed import is_sealed, read_sealed
 
-# By the name of a section, the type of the options that it belongs to.
+# Maps the name of each section to the item type by which the options include it.
 SECTIONS = {
     "Docs": "Documents", "Results": "Documents", "CmpXchg": "CompareExchange", "Counters": "CounterGroups",
     "DocsDeletions": "Tombstones", "AttachmentsDeletions": "Tombstones", "Transformers": "Indexes",
@@ -39,13 +47,17 @@ _SCALAR = re.compile(rb'"(?:[^"\\]|\\.)*"|[-+.\w]+')
 _STRING_OR_LAST_COMMA = re.compile(rb'("(?:[^"\\]++|\\.)*+")|,(?=\s*[}\]])')
 _TOKEN_SIZE_BYTES_MAX = 4_096  # of the name of a section, and of a value that is neither an object nor an array
 
-# Takes whole elements with their commas from an offset on, and returns the offset behind them.
+# A fast path. It is given the text and an offset, consumes as many whole elements with their commas as it can, and
+# returns the offset after them.
 ShortCut = Callable[[bytes, int], int]
 
 
 @contextmanager
 def open_dump(file: IO[bytes], key: Key | None, on_piece: Callable[[], None] = lambda: None) -> Iterator[DumpReader]:
-    """Reads the file once. Raises: InvalidArgument with the cause, also while the reader is used."""
+    """Decrypt and decompress a dump as needed, and yield its reader. `on_piece` is called before each read of the file.
+
+    Any damage is raised as InvalidArgument with its cause, also while the reader is in use.
+    """
     start, file = peeked(file, _TOKEN_SIZE_BYTES_MAX)
     try:
         if is_sealed(start):
@@ -71,9 +83,10 @@ def _decrypted(file: IO[bytes], key: Key | None) -> IO[bytes]:
 
 
 def check_dump(file: IO[bytes], key: Key | None = None, check: Callable[[], object] = lambda: None) -> Counter[str]:
-    """Verify a dump's compression, its JSON, its time series and the hashes of its attachments. Raises: as `open_dump`.
+    """Verify a dump's compression, its JSON, its time series and the hashes of its attachments.
 
-    Returns the number of elements in each section. check: is called for each element, and may raise.
+    Return the number of elements in each section. `check` is called for each element, and may raise to end the work.
+    Raises the errors of `open_dump`.
     """
     counts = Counter[str]()
     with open_dump(file, key) as reader:
@@ -89,19 +102,22 @@ def check_dump(file: IO[bytes], key: Key | None = None, check: Callable[[], obje
 
 
 class DumpReader:
-    """For each of `sections`, read all `elements`. Everything raises BrokenFile or Malformed."""
+    """Reads one dump. Iterate over `sections`, and for each of them over all `elements`.
+
+    All methods may raise BrokenFile or Malformed.
+    """
 
     def __init__(self, stream: io.BufferedReader, on_piece: Callable[[], None]) -> None:
         self._stream = stream
         self._on_piece = on_piece
         self._text = b""
-        self._offset = 0  # in the text
-        self._passed_bytes = 0  # before the text
+        self._offset = 0  # The position in `_text`.
+        self._passed_bytes = 0  # The bytes of the file before `_text`.
         self._section = ""
-        self.is_legacy = True  # of version 3.5, which has no BuildVersion
-        # Of the last element:
-        self.content: Content | None = None  # it announces the bytes of an attachment
-        self.raw: Iterator[bytes] = iter(())  # the bytes behind it
+        self.is_legacy = True  # Whether the dump is of RavenDB 3.5, which writes no BuildVersion.
+        # These two describe the element that was yielded last.
+        self.content: Content | None = None  # Set if the element announces the content of an attachment.
+        self.raw: Iterator[bytes] = iter(())  # The raw bytes that follow the element.
 
     def damaged(self, why: str) -> BrokenFile:
         place = f" in '{self._section}'" if self._section else ""
@@ -123,6 +139,10 @@ class DumpReader:
             raise self.damaged("more bytes follow its end")
 
     def elements(self, short_cut: ShortCut | None = None) -> Iterator[bytes]:
+        """Yield the JSON of each element of the current section, except those that `short_cut` consumes.
+
+        Raw bytes that the caller does not read from `raw` are skipped.
+        """
         if self._peek() == b"{":
             yield self._object()
             return
@@ -148,7 +168,10 @@ class DumpReader:
         self._offset = start.index(b"{") + 1
 
     def _read_on(self) -> bool:
-        """A long element doubles the text, so it is not searched again and again."""
+        """Drop the consumed text and read more. Return False at the end of the file.
+
+        The text at least doubles, so that a long element is not searched for its end again and again.
+        """
         self._on_piece()
         rest = self._text[self._offset :]
         try:
@@ -164,7 +187,7 @@ class DumpReader:
         return BrokenFile(f"the dump is truncated: it ends in '{self._section}', after {size_bytes:,} unpacked bytes")
 
     def _skip_blanks(self) -> bool:
-        """False: the file has ended."""
+        """Skip white space, and return False if the file has ended."""
         while blanks := _BLANKS.match(self._text, self._offset):
             self._offset = blanks.end()
             if self._offset < len(self._text) or not self._read_on():
@@ -192,6 +215,7 @@ class DumpReader:
         return found
 
     def _object(self) -> bytes:
+        """Consume one JSON object and return its text. In indexes and the record, remove RavenDB's trailing commas."""
         if self._peek() != b"{":
             raise self.damaged("an element is not an object")
         while (end := object_end(self._text, self._offset)) < 0:
@@ -204,6 +228,7 @@ class DumpReader:
         return _STRING_OR_LAST_COMMA.sub(rb"\1", text) if self._section in ("Indexes", "DatabaseRecord") else text
 
     def _look_for_bytes(self, text: bytes) -> None:
+        """Set `content` and `raw` for an element that is followed by raw bytes."""
         self.content = None
         try:
             if self._section == "TimeSeries":
@@ -240,7 +265,7 @@ def _announces_content(text: bytes) -> bool:
 
 
 def _what_else(start: bytes) -> str:
-    """The message for a file that does not begin like a dump."""
+    """Return the error message for a file that does not begin like a dump, with a guess at what it is."""
     if not start.strip():
         return "the file is empty"
     if b'{"BuildVersion"'.startswith(start):

@@ -1,4 +1,8 @@
-"""What an import or an export has read, skipped and left out, in the form of RavenDB's SmugglerResult."""
+"""Counts what an import or an export has done, and reports it in the form of RavenDB's SmugglerResult.
+
+Items are counted by *kind*, such as `Documents`. An item is *skipped* if the options exclude it. It is *left out* if it
+was wanted but cannot be stored or written, and RavenDB's form counts that as an error.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +24,12 @@ _SENTENCE_LENGTH_MAX = 1_000  # characters; names come from the file
 
 
 def kind_of(type_name: str) -> str:
-    """The kind under which a type of the options is counted."""
+    """Return the kind under which the items of one of the options' types are counted."""
     return {"CounterGroups": "Counters", "Attachments": "Documents"}.get(type_name, type_name)
 
 
 class Counts(msgspec.Struct, rename="pascal"):
-    """Of one kind. The options skip items on purpose; errored ones have no place."""
+    """The counts of one kind. `errored_count` is the items that were left out. `skipped`: the kind was never begun."""
 
     start_time: str | None = None
     processed: bool = False
@@ -38,7 +42,10 @@ class Counts(msgspec.Struct, rename="pascal"):
 
 
 class DumpResult:
-    """One thread fills it. left_out: a sentence for each of the first items of a kind that have no place."""
+    """The result of one import or export. Only one thread may change it.
+
+    `left_out` has a sentence for each item that was left out, up to a limit for each kind.
+    """
 
     def __init__(self, clock: Clock | None = None) -> None:
         self.clock = clock or SystemClock()
@@ -74,6 +81,7 @@ class DumpResult:
         self.counts[kind].skipped_count += count
 
     def leave_out(self, kind: str, what: str, why: object) -> None:
+        """Count an item as left out, and record what it was and why."""
         counts = self.counts[kind]
         counts.errored_count += 1
         sentence = f"{what}: {why}"[:_SENTENCE_LENGTH_MAX].encode(errors="replace").decode()
@@ -104,7 +112,10 @@ class DumpResult:
         return self.progress() | {"Messages": list(self._messages), "Elapsed": elapsed, "LeftOut": list(self.left_out)}
 
     def ahead_ms(self, items_per_s_max: int) -> float:
-        """How long to pause for that rate, but no longer than a kill may wait; 0: not at all."""
+        """Return how long to pause in order to keep to a rate, or 0. A rate of 0 means no limit.
+
+        One pause is at most a period of the progress reports, so that a cancellation is noticed in time.
+        """
         if not items_per_s_max:
             return 0
         due_ms = 1_000 * sum(each.read_count for each in self.counts.values()) / items_per_s_max
@@ -112,7 +123,7 @@ class DumpResult:
 
 
 class Progress:
-    """Called between the steps of an import: it reports now and then, and keeps to the rate."""
+    """A callable for the steps of an import. It calls `report` periodically, and sleeps to keep to the rate limit."""
 
     def __init__(self, result: DumpResult, items_per_s_max: int, report: Callable[[], None]) -> None:
         self._result = result

@@ -1,4 +1,11 @@
-"""Segments of time series as RavenDB stores them. The engine's room `bulk` reads and writes the bits of the entries."""
+"""Reads and writes the segments of time series in a dump, which are in RavenDB's storage format.
+
+A *segment* is a compressed run of entries, whose times are relative to its *baseline*. This module handles its header
+and its table of tags, and the engine's module `bulk` handles the bit stream of the entries. FORMAT.md has the layout.
+
+In an *incremental* series, RavenDB keeps several entries for one time. Each is a *share*: the amount that one node has
+added or subtracted, with a tag that names the node.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +40,9 @@ class Segment(NamedTuple):
 
 
 def read_segment(segment: bytes, baseline: int) -> Segment:
-    """Raises: Malformed; InvalidArgument for a value that a series cannot have."""
+    """Decode a segment. Raises Malformed if it is damaged, and InvalidArgument for a value that a series cannot
+    have.
+    """
     try:
         count, tags_size, width, version = _HEADER.unpack_from(segment)
         offset = _HEADER.size + width * _COLUMN_SIZE_BYTES + tags_size
@@ -51,6 +60,7 @@ def read_segment(segment: bytes, baseline: int) -> Segment:
 
 
 def _tags_of(table: bytes) -> list[bytes]:
+    """Decode a segment's table of tags. It ends with the stored size of each tag, and then their count."""
     tags, offset = [], 0
     for stored_size in table[-1 - table[-1] : -1] if table else ():
         size = table[offset]  # below 256, so a second byte of it is always 1
@@ -61,6 +71,7 @@ def _tags_of(table: bytes) -> list[bytes]:
 
 
 def entries_of(packed: bytes) -> Iterator[Entry]:
+    """Yield the entries in `Segment.packed`."""
     offset = 0
     while offset < len(packed):
         time, width, tag_size = _PACKED.unpack_from(packed, offset)
@@ -71,7 +82,7 @@ def entries_of(packed: bytes) -> Iterator[Entry]:
 
 
 def summed(shares: Iterator[Entry]) -> list[Entry]:
-    """The entries of an incremental series. A segment has what each node has added and taken away."""
+    """Return the entries of an incremental series, by adding up the shares that have the same time."""
     return [
         Entry(time, tuple(map(sum, zip_longest(*(each.values for each in group), fillvalue=0.0))))  # type: ignore[arg-type]
         for time, group in groupby(shares, lambda each: each.time)
@@ -79,12 +90,15 @@ def summed(shares: Iterator[Entry]) -> list[Entry]:
 
 
 def share_tags(chunk: Chunk, database_id: str) -> list[str | None]:
-    """The tags that make the entries of an incremental series the shares of one node."""
+    """Return the tags that mark the entries of an incremental series as the shares of this one node."""
     return [f"TC:{'DEC' if value < 0 else 'INC'}-{database_id}" for value in chunk.columns[0]]
 
 
 def segments_of(chunk: Chunk, on_lost_tag: Callable[[str], None]) -> Iterator[tuple[int, bytes]]:
-    """The baseline and the bytes of each segment."""
+    """Encode a chunk of a series, and yield the baseline and the bytes of each segment.
+
+    `on_lost_tag` is called for each tag that RavenDB cannot store. Its entries are written without a tag.
+    """
     stored: dict[str | None, bytes | None] = {}
     for tag in set(chunk.tags):
         stored[tag] = None if tag is None else _stored_tag(tag.encode())
@@ -99,7 +113,9 @@ def segments_of(chunk: Chunk, on_lost_tag: Callable[[str], None]) -> Iterator[tu
 
 
 def _stored_tag(tag: bytes) -> bytes | None:
-    """None: RavenDB cannot hold it."""
+    """Return a tag in its stored form, or None if it is too long or has a control character that RavenDB cannot
+    store.
+    """
     places = [place for place, byte in enumerate(tag) if byte in _ESCAPED]
     gaps = [place - before - 1 for before, place in pairwise([-1, *places])]
     stored = _varint(len(tag)) + tag + b"".join(map(_varint, [len(gaps), *gaps]))
@@ -108,5 +124,5 @@ def _stored_tag(tag: bytes) -> bytes | None:
 
 
 def _varint(number: int) -> bytes:
-    """Of a number below 256."""
+    """Encode a number below 256 as a varint."""
     return bytes([number] if number < 128 else [number, 1])

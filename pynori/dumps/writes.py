@@ -1,6 +1,7 @@
-"""Gathers the writes of an import into transactions. One is on its way while the next is filled.
+"""Collects the writes of an import into transactions. One transaction is being committed while the next is filled.
 
-A transaction that is refused is halved until the items to blame stand alone. They are left out, and all others stored.
+If a transaction is refused, it is halved and tried again, until the writes that cause the refusal stand alone. Those
+are left out and reported in the result, and all others are stored.
 """
 
 from __future__ import annotations
@@ -21,15 +22,19 @@ from pynori.errors import BadRequest, Conflict, InvalidArgument, OperationCancel
 from pynori.runtime.scheduling.loop_thread import OnLoop
 from pynori.text.filters import lower
 
-REFUSALS = (BadRequest, Conflict, OperationFailed)  # about one item; any other error ends an import
+REFUSALS = (BadRequest, Conflict, OperationFailed)  # Errors about one item. Any other error ends the import.
 
 
 class Write(NamedTuple):
-    """kind, what: for the result. instead: what is tried when it is refused, such as its parts.
+    """One unit of an import, which is stored or left out as a whole.
 
-    on_left_out: called if it is refused and has nothing to try instead.
-    items: those that `add` adds, with the `contents` that they name. They take a way of their own to other shards.
-    is_content: it stores the bytes of an attachment.
+    - `kind` and `what` describe it in the result, if it is left out.
+    - `add` adds its commands to a batch.
+    - `instead` returns the writes to try if this one is refused, such as its single documents.
+    - `on_left_out` is called if it is refused and has no `instead`.
+    - `items` are the revisions or versions in conflict that `add` adds, and `contents` the attachment contents that
+      they name. In a sharded database they are sent by a call of their own, because a batch keeps them on its shard.
+    - `is_content` says that it stores the bytes of an attachment.
     """
 
     kind: str
@@ -43,7 +48,9 @@ class Write(NamedTuple):
 
 
 class Writes:
-    """The target of one import. Call `settle` at the end, and `close` in any case."""
+    """The database that one import writes to, with its pending writes. Call `settle` at the end, and `close` in any
+    case.
+    """
 
     def __init__(self, database: Database, on_loop: OnLoop, options: DumpOptions, result: DumpResult) -> None:
         self.database = database
@@ -62,7 +69,7 @@ class Writes:
 
     @contextmanager
     def item(self, kind: str, what: str) -> Iterator[None]:
-        """Around the work on one item, which is left out if it is refused."""
+        """Enclose the work on one item. If that raises a refusal, report the item as left out and go on."""
         try:
             yield
         except OperationCanceled:
@@ -76,6 +83,7 @@ class Writes:
             raise InvalidArgument("its document was left out")
 
     def add(self, write: Write) -> None:
+        """Add a write to the current batch, and send the batch if it is full."""
         try:
             _add(self.batch, write)
         except REFUSALS:
@@ -91,7 +99,7 @@ class Writes:
             self._send()
 
     def settle(self) -> None:
-        """Wait until all is stored."""
+        """Send the current batch, and wait until every write so far is stored or left out."""
         self._send()
         self._wait()
 
@@ -136,6 +144,9 @@ class Writes:
             self._refused(writes, error)
 
     def _refused(self, writes: Sequence[Write], error: Exception) -> None:
+        """Handle a refused transaction: try its halves, or the alternative of its single write, or leave that write
+        out.
+        """
         if isinstance(error, OperationCanceled):
             raise error
         if len(writes) > 1:
@@ -158,5 +169,6 @@ def _batch_of(writes: Sequence[Write]) -> Batch:
 
 @with_our_errors
 def _add(batch: Batch, write: Write) -> None:
-    batch.flags, batch.ticks = Flag.INTERIM, 0  # what a document carries makes no revision, and leaves its time
+    # By default, a write creates no revision and keeps the document's time. That is what extensions need.
+    batch.flags, batch.ticks = Flag.INTERIM, 0
     write.add(batch)
