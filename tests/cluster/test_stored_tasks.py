@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks, disable
+from pynori.server.tasks.etl.kinds import etl_task_named
 from pynori.server.tasks.external_replication import destination_of, replication_tasks
 from pynori.server.tasks.responsible import responsible_node
 
@@ -60,3 +61,10 @@ def test_a_replication_with_odd_fields_has_no_address_and_no_delay(odd: object) 
     (task,) = replication_tasks(record)
     destination = destination_of(record, task)
     assert (destination.urls, destination.delay_ms) == ((), 0)
+
+
+def test_an_etl_task_is_found_by_name_among_odd_ones() -> None:
+    odd_tasks = [None, {"Name": "sink"}, *({"TaskId": 1, "Name": odd, "Disabled": True} for odd in ODD_VALUES)]
+    record = {"RavenEtls": odd_tasks, "SqlEtls": 5, "CdcSinks": [{"TaskId": 8, "FirstTaskId": 2, "Name": "Sink"}]}
+    kind, task = etl_task_named(record, "SINK")
+    assert (kind.name, task.id, task.status_id) == ("CdcSink", 8, 2)

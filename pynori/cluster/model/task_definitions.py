@@ -21,7 +21,7 @@ class TaskDefinition:
         self.stored: Final = stored
         self.id: Final = as_integer(stored.get("TaskId"))
         self.name: Final = str(stored.get("Name") or "")
-        self.stored_name: Final = stored.get("Name")  # for responses; version 0.1 has stored values of any type
+        self.stored_name: Final[Any] = stored.get("Name")  # for responses; version 0.1 has stored values of any type
         self.is_disabled: Final = bool(stored.get("Disabled"))
         self.mentor: Final = str(stored.get("MentorNode") or "")  # the tag of the node that should run it
         self.is_pinned: Final = bool(stored.get("PinToMentorNode"))
@@ -45,7 +45,12 @@ def all_tasks(record: Mapping[str, Any]) -> list[TaskDefinition]:
     return [task for value in record.values() if value and isinstance(value, list) for task in tasks_in_list(value)]
 
 
-def disable(task: TaskDefinition) -> None:
-    """Switch a task off in its JSON, which must belong to a copy of the record. `task` itself is then out of date."""
+def json_to_edit(task: TaskDefinition) -> dict[str, Any]:
+    """Return the JSON of a task, which must belong to a copy of the record. An edit leaves `task` out of date."""
     assert isinstance(task.stored, dict)
-    task.stored["Disabled"] = True
+    return task.stored
+
+
+def disable(task: TaskDefinition) -> None:
+    """Switch a task off in its JSON. The rules of `json_to_edit` apply."""
+    json_to_edit(task)["Disabled"] = True

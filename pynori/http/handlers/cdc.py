@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.model.records import values_id
+from pynori.cluster.model.stored_json import as_object
 from pynori.errors import BadRequest, InvalidArgument, OperationFailed
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
@@ -38,9 +38,8 @@ async def put(request: Request) -> Response:
     await asyncio.to_thread(_compile, request.server.databases.find(request.database_name).database, task)
     postgres, group = task.get("Postgres") or {}, values_id(record)
     task.pop(STATE_NAME, None)
-    earlier = next(
-        (stored_task for stored_task in CDC_SINK.tasks(record) if stored_task["TaskId"] == task["TaskId"]), None
-    )
+    sinks = CDC_SINK.tasks(record)
+    earlier = next((sink for sink in sinks if sink.id == task["TaskId"]), None)
     if earlier is None:
         # A definition that is copied from another database's task must not take that task's slot.
         is_copy = task.get(OWNER) not in (None, group)
@@ -48,15 +47,15 @@ async def put(request: Request) -> Response:
         names = names_of(asked, group, int.from_bytes(request.server.rand.random_bytes(8)))
         _check_slot_is_free(request, names.slot, string)
     else:
-        names = names_of(earlier, group, status_id(earlier))
+        names = names_of(earlier.stored, group, earlier.status_id)
         for field, name in (("SlotName", names.slot), ("PublicationName", names.publication)):
-            if postgres.get(field) and postgres[field] not in (name, (earlier.get("Postgres") or {}).get(field)):
+            if postgres.get(field) and postgres[field] not in (name, (earlier.stored.get("Postgres") or {}).get(field)):
                 raise InvalidArgument(f"'{field}' cannot be changed. Remove the task, and create another.")
-        if (state_name := earlier.get(STATE_NAME) or earlier["Name"]) != task["Name"]:
+        if (state_name := earlier.stored.get(STATE_NAME) or earlier.name) != task["Name"]:
             task[STATE_NAME] = state_name
-    for other in CDC_SINK.tasks(record):
-        if other is not earlier and str(other.get(STATE_NAME)).lower() == task["Name"].lower():
-            raise InvalidArgument(f"the CDC sink '{other['Name']}' still keeps its state under this name")
+    for other in sinks:
+        if other is not earlier and str(other.stored.get(STATE_NAME)).lower() == task["Name"].lower():
+            raise InvalidArgument(f"the CDC sink '{other.name}' still keeps its state under this name")
     task |= {OWNER: group, "Postgres": {"PublicationName": names.publication, "SlotName": names.slot}}
     return await etl.define(request, CDC_SINK, task)
 
@@ -120,8 +119,8 @@ def _planned_names(request: Request, configuration: Mapping[str, Any], sink: Sin
 
     record = record_of(request)
     for task in CDC_SINK.tasks(record):
-        if task["Name"] == configuration.get("Name"):
-            return names_of(task, values_id(record), status_id(task))
+        if task.stored_name == configuration.get("Name"):
+            return names_of(task.stored, values_id(record), task.status_id)
     return Names(sink.postgres.slot_name or "pynori_cdc_s_new", sink.postgres.publication_name or "pynori_cdc_p_new")
 
 
@@ -140,10 +139,9 @@ def _check_slot_is_free(request: Request, slot: str, string: Mapping[str, Any]) 
     state = request.server.state
     for record in map(state.records.shared, state.tables["records"]):
         for task in CDC_SINK.tasks(record):
-            addresses = (
-                CDC_SINK.address(connection) for connection in (string, CDC_SINK.connection_string(record, task))
-            )
-            is_same = isinstance(task.get("Postgres"), dict) and task["Postgres"].get("SlotName") == slot
+            other_string = CDC_SINK.connection_string(record, task.stored)
+            addresses = (CDC_SINK.address(connection) for connection in (string, other_string))
+            is_same = as_object(task.stored.get("Postgres")).get("SlotName") == slot
             if is_same and len({address.rpartition("@")[2] for address in addresses}) == 1:
                 raise InvalidArgument(f"another CDC sink uses the slot '{slot}'")
 

@@ -9,6 +9,7 @@ from typing import Any
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.commands.task_statuses import FIRST_ID, status_id
 from pynori.cluster.model.records import Record
+from pynori.cluster.model.task_definitions import json_to_edit
 from pynori.errors import InvalidArgument
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
@@ -123,8 +124,8 @@ async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: 
 
     def prepare(record: Record) -> None:
         for _, other in etl_tasks(record):
-            if other["Name"].lower() == task["Name"].lower() and other["TaskId"] != replaced_id:
-                raise InvalidArgument(f"an ETL task named '{other['Name']}' already exists")
+            if other.name.lower() == task["Name"].lower() and other.id != replaced_id:
+                raise InvalidArgument(f"an ETL task named '{other.name}' already exists")
         earlier = known_task(record, task_type(kind.name), replaced_id) if replaced_id else {}
         if earlier:  # RavenDB's clients expect a higher id after an update
             record[kind.list_name].remove(earlier)
@@ -191,9 +192,9 @@ def failures(request: Request) -> Response:
     record = record_of(request)
     kind, task = etl_task_named(record, request.required("configurationname"))
     results = []
-    for name in kind.pipeline_names(task):
-        progress = stored_progress(request.server.state, record["DatabaseName"], task, name)
-        due_ids = {failure.document_id for failure in failures_to_retry(task, progress)}
+    for name in kind.pipeline_names(task.stored):
+        progress = stored_progress(request.server.state, record["DatabaseName"], task.stored, name)
+        due_ids = {failure.document_id for failure in failures_to_retry(task.stored, progress)}
         for failure in progress.failures:
             results.append(failure.describe() | {"TransformationName": name, "IsDue": failure.document_id in due_ids})
     return json_response(shown_to(request, {"Results": results}))
@@ -206,8 +207,8 @@ async def _steer(request: Request, change: Callable[[Record, EtlKind, dict[str, 
     def change_record(record: Record) -> None:
         nonlocal task_id
         kind, task = etl_task_named(record, name)
-        task_id = task["TaskId"]
-        change(record, kind, task)
+        task_id = task.id
+        change(record, kind, json_to_edit(task))
 
     index = await request.server.state.records.update(request.database_name, change_record)
     return tasks.changed(request, index, task_id)
@@ -222,18 +223,18 @@ async def statistics(request: Request) -> Response:
     wanted, results = {name.lower() for name in request.texts("name")}, []
     urls = request.node_urls()
     for kind, task in etl_tasks(record):
-        if wanted and task["Name"].lower() not in wanted:
+        if wanted and task.name.lower() not in wanted:
             continue
-        pipelines = [pipeline for pipeline in part.pipelines() if pipeline.id == task["TaskId"]]
+        pipelines = [pipeline for pipeline in part.pipelines() if pipeline.id == task.id]
         if request.flag("lag", True):
             for pipeline in pipelines:
                 await pipeline.measure_backlog()
-        node = responsible_node(record, task["TaskId"])
+        node = responsible_node(record, task.id)
         results.append({
-            "TaskId": task["TaskId"],
-            "TaskName": task["Name"],
+            "TaskId": task.id,
+            "TaskName": task.stored_name,
             "TaskType": kind.name,
-            "Address": kind.address(kind.connection_string(record, task)),
+            "Address": kind.address(kind.connection_string(record, task.stored)),
             "ResponsibleNode": {"NodeTag": node or None, "NodeUrl": urls.get(node)},
             "Stats": [{"TransformationName": each.name, "Statistics": part.statistics(each)} for each in pipelines],
         })  # fmt: skip

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from urllib.parse import quote
 
-from pynori.cluster.commands.task_statuses import status_id
 from pynori.errors import NodesNotReachable
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
@@ -47,7 +46,7 @@ async def cancel(request: Request) -> Response:
 
 def _latest(request: Request) -> Operation | None:
     _, task = etl_task_named(record_of(request), request.required("configurationname"))
-    return request.open_database().etl.latest_verifications.get(status_id(task))
+    return request.open_database().etl.latest_verifications.get(task.status_id)
 
 
 async def _on_responsible_node(request: Request, handle: Callable[[Request], Response]) -> Response:
@@ -55,14 +54,14 @@ async def _on_responsible_node(request: Request, handle: Callable[[Request], Res
     record = record_of(request)
     cluster = request.server.state
     _, task = etl_task_named(record, request.required("configurationname"))
-    node = responsible_node(record, task["TaskId"])
+    node = responsible_node(record, task.id)
     if not node or node == cluster.node_tag or request.flag("here"):
         return handle(request)
     request.note(node=node)
     path = request.route.path.replace("{db}", quote(record["DatabaseName"], safe=""))
-    query = {"configurationName": task["Name"], "here": "true"}
+    query = {"configurationName": task.name, "here": "true"}
     url = cluster.node_urls(cluster.url)[node]
     response = await relay(url, cluster.tls, path, query, request.route.method, body=bytes(request.body) or None)
     if response is None:
-        raise NodesNotReachable(f"node {node}, which runs the task '{task['Name']}', does not respond")
+        raise NodesNotReachable(f"node {node}, which runs the task '{task.name}', does not respond")
     return Response(200, response)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pynori.cluster.commands.task_statuses import status_id
 from pynori.errors import AlreadyExists, InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
@@ -20,18 +19,18 @@ def verify(request: Request) -> Response:
     name, record, server = request.required("configurationname"), record_of(request), request.server
     options = request.decoded(Options) if request.body else Options()
     _, task = etl_task_named(record, name)
-    node = responsible_node(record, task["TaskId"])
+    node = responsible_node(record, task.id)
     if node and node != server.node_tag:
-        raise InvalidArgument(f"node {node} runs the task '{task['Name']}'. Send the request there.")
+        raise InvalidArgument(f"node {node} runs the task '{task.name}'. Send the request there.")
     opened = request.open_database()
     part = opened.etl
-    verifying = Verifying(part, [pipeline for pipeline in part.pipelines() if pipeline.id == task["TaskId"]], options)
-    if (running := part.verifications.get(task["Name"])) is not None:
-        raise AlreadyExists(f"the task '{task['Name']}' is being verified already, by operation {running}")
+    verifying = Verifying(part, [pipeline for pipeline in part.pipelines() if pipeline.id == task.id], options)
+    if (running := part.verifications.get(task.name)) is not None:
+        raise AlreadyExists(f"the task '{task.name}' is being verified already, by operation {running}")
     request.note(repair=options.repair, unknown=options.unknown)
-    operation = request.start_operation(opened.operations, "EtlVerification", f"Verification of {task['Name']}")
-    part.verifications[task["Name"]] = operation.id
-    part.latest_verifications[status_id(task)] = operation
+    operation = request.start_operation(opened.operations, "EtlVerification", f"Verification of {task.name}")
+    part.verifications[task.name] = operation.id
+    part.latest_verifications[task.status_id] = operation
 
     async def run() -> None:
         try:
@@ -39,7 +38,7 @@ def verify(request: Request) -> Response:
         except Exception as error:
             operation.fail(as_pynori_error(error, request.url))
         finally:
-            del part.verifications[task["Name"]]
+            del part.verifications[task.name]
 
     server.tasks.start(f"verification in {opened.name}", run())
     return json_response({"OperationId": operation.id, "OperationNodeTag": server.node_tag})

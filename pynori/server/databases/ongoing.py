@@ -10,6 +10,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import Any
 
 from pynori import limits
@@ -17,7 +18,7 @@ from pynori.cluster.commands import backups
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
-from pynori.cluster.model.task_definitions import all_tasks
+from pynori.cluster.model.task_definitions import all_tasks, json_to_edit
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
@@ -57,6 +58,10 @@ class TaskType:
     checked_when_disabled: bool = True  # False: a record may bring anything, until the task is switched on
 
 
+def _etl_json(kind: etl.EtlKind, record: Record) -> list[dict[str, Any]]:
+    return [json_to_edit(task) for task in kind.tasks(record)]
+
+
 BACKUP = TaskType(
     name="Backup",
     list_name=backups.LIST_NAME,
@@ -87,7 +92,7 @@ TASK_TYPES = (
     *(
         TaskType(
             each.name, each.list_name, "", "", (each.string_type,), each.title, True, each.describe, each.validate,
-            each.tasks, "ETL_TASKS_MAX", checked_when_disabled=False,
+            partial(_etl_json, each), "ETL_TASKS_MAX", checked_when_disabled=False,
         )
         for each in etl.KINDS
     ),
@@ -156,11 +161,11 @@ def check_versions(state: ClusterState, record: Record) -> None:
         state.require_upgraded("a delayed or pinned task", Feature.DELAYED_AND_PINNED_TASKS)
     if any(not backup.get("Disabled") for backup in tasks_of(record, BACKUP)):
         state.require_upgraded(status.FEATURE, Feature.BACKUP_TASKS)
-    if any(not task.get("Disabled") for _, task in etl.etl_tasks(record)):
+    if any(not task.is_disabled for _, task in etl.etl_tasks(record)):
         state.require_upgraded("ETL tasks", Feature.ETL)
     for kind, task in etl.etl_tasks(record):
-        if is_shard(record) and not task.get("Disabled"):
-            check_sharded_task(kind.list_name, task)
+        if is_shard(record) and not task.is_disabled:
+            check_sharded_task(kind.list_name, task.stored)
 
 
 def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: int) -> int:

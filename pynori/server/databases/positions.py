@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.wire import counts_of
@@ -28,5 +27,5 @@ def _read_etags(state: ClusterState, name: str) -> Iterator[tuple[str, dict[str,
             entry["Etags"] if has_members else counts_of(entry["Seen"]),
         )
     for _, task in etl_tasks(state.records.shared(name)):
-        for progress in read_status(state, name, status_id(task)).values():
-            yield f"the ETL task '{task['Name']}'", counts_of(progress.get("Position", {}).get("Seen", ""))
+        for progress in read_status(state, name, task.status_id).values():
+            yield f"the ETL task '{task.name}'", counts_of(progress.get("Position", {}).get("Seen", ""))

@@ -56,7 +56,7 @@ class EtlService(Service):
         found: list[tuple[list[str], Statistics]] = []
         for opened in self._databases.open_databases():
             with contextlib.suppress(PynoriError):  # a broken database must not hide the others
-                found += [([opened.name, e.task["Name"], e.name], opened.etl.statistics(e)) for e in opened.etl.own()]
+                found += [([opened.name, e.task_name, e.name], opened.etl.statistics(e)) for e in opened.etl.own()]
         for kind, rows in ((GaugeMetricFamily, _GAUGES), (CounterMetricFamily, _COUNTERS)):
             for name, sentence, value in rows:
                 family = kind(f"pynori_etl_{name}", sentence, labels=["database", "task", "script"])

@@ -198,7 +198,7 @@ class RecordImport:
         """It arrives disabled, as in RavenDB, since the database of the dump may still feed its target."""
         kind, own = task_type(kind_name), {"TaskId": 0, "MentorNode": None, "PinToMentorNode": False, "Disabled": True}
         task = named(kind, _without_steering(given) | own)
-        if any(other["Name"].lower() == task["Name"].lower() for _, other in etl_tasks(record)):
+        if any(other.name.lower() == task["Name"].lower() for _, other in etl_tasks(record)):
             raise InvalidArgument("the database has an ETL task of this name")
         put_task(record, kind, task, self._state.raft_index + 1)
 

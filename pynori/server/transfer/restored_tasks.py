@@ -48,18 +48,18 @@ class RestoredTask(msgspec.Struct, rename="pascal"):
         return f"{self.type} task '{self.name}' to {self.destination} {outcome}"
 
 
-def tasks_in(record: Record) -> list[tuple[RestoredTask, Mapping[str, Any]]]:
+def tasks_in(record: Record) -> list[tuple[RestoredTask, TaskDefinition]]:
     """The database's own tasks, each with its definition."""
-    rows: list[tuple[str, str, Mapping[str, Any]]]
-    rows = [(BACKUP, _backup_addresses(task), task) for task in backup_tasks(record) if not task.get(ORIGIN)]
+    rows: list[tuple[str, str, TaskDefinition]] = [
+        (BACKUP, _backup_addresses(task), TaskDefinition(task)) for task in backup_tasks(record) if not task.get(ORIGIN)
+    ]
     for replication in external_replication.replication_tasks(record):
         target = external_replication.destination_of(record, replication)
-        rows.append(
-            (REPLICATION, f"{without_users(next(iter(target.urls), ''))}/{target.database}", replication.stored)
-        )
-    rows += [(kind.name, kind.address(kind.connection_string(record, task)), task) for kind, task in etl_tasks(record)]
+        rows.append((REPLICATION, f"{without_users(next(iter(target.urls), ''))}/{target.database}", replication))
+    for kind, task in etl_tasks(record):
+        rows.append((kind.name, kind.address(kind.connection_string(record, task.stored)), task))
     return [
-        (RestoredTask(task["TaskId"], task["Name"], kind, to, "it is disabled" if task.get("Disabled") else None), task)
+        (RestoredTask(task.id, task.stored_name, kind, to, "it is disabled" if task.is_disabled else None), task)
         for kind, to, task in rows
     ]
 
@@ -99,13 +99,12 @@ class Original:
             elif running is None and task.type != BACKUP:
                 task.paused = "the original database cannot be reached, and may still run this task"
             elif running is None:
-                task.paused = await asyncio.to_thread(self._why_not_back_up, definition)
+                task.paused = await asyncio.to_thread(self._why_not_back_up, definition.stored)
         return [task for task, _ in tasks]
 
-    def _database_here_with(self, task: Mapping[str, Any]) -> str | None:
+    def _database_here_with(self, restored: TaskDefinition) -> str | None:
         """Return the name of a database of this cluster that has this task: the original, or a copy that runs it."""
         state = self._server.state
-        restored = TaskDefinition(task)
         for key in state.tables["records"]:
             if plain_name(key) == self._copy.lower():
                 continue
@@ -113,7 +112,7 @@ class Original:
             for other in all_tasks(record):
                 is_twin = (other.id, other.name) == (restored.id, restored.name)
                 if (
-                    (is_twin or _same_destination(other.stored, task))
+                    (is_twin or _same_destination(other.stored, restored.stored))
                     if is_original
                     else is_twin and not other.is_disabled
                 ):

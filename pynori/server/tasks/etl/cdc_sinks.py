@@ -88,10 +88,10 @@ class CdcSink(Pipeline):
 
     def __init__(self, site: Site, task: Definition, string: Definition) -> None:
         super().__init__(site, task, "", string)
-        self.title = f"the CDC sink '{task['Name']}'"
+        self.title = f"the CDC sink '{self.task_name}'"
         self._string, self._host = string, ClusterHost(site.database, site.state, site.clock)
-        self._slot_key = slot_key(site.database_id, status_id(task))
-        self._state_name: str = task.get(STATE_NAME) or task["Name"]
+        self._slot_key = slot_key(site.database_id, self.first_id)
+        self._state_name: str = task.get(STATE_NAME) or self.task_name
         self._activity = Activity()
         self._holdings: Holdings | None = None  # of the last run
         self._is_running = False
@@ -172,7 +172,7 @@ class CdcSink(Pipeline):
         )
 
     async def shared_collections(self) -> frozenset[str]:
-        others = (task for task in self._tasks() if status_id(task) != status_id(self.task))
+        others = (task for task in self._tasks() if status_id(task) != self.first_id)
         return frozenset(lower(table.collection_name) for task in others for table in parse_sink(task).tables)
 
     async def replicated_etag(self) -> int | None:
@@ -308,14 +308,14 @@ class CdcSink(Pipeline):
 
     def _has_task(self) -> bool:
         """Return whether the database record still has this sink."""
-        return any(status_id(task) == status_id(self.task) for task in self._tasks())
+        return any(status_id(task) == self.first_id for task in self._tasks())
 
     def _tasks(self) -> Sequence[Definition]:
         records, name = self.site.state.records, self.site.database.name
         return records.shared(name).get("CdcSinks") or () if records.has(name) else ()
 
     def _names(self) -> Names:
-        return names_of(self.task, self.site.database_id, status_id(self.task))
+        return names_of(self.task, self.site.database_id, self.first_id)
 
     async def _count_orphans(self) -> None:
         """Count the stand-ins for missing parent rows (see `cdc/assembly.py`), if their collection has changed."""

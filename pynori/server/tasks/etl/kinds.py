@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from pynori import limits
 from pynori.cluster.commands.task_statuses import FIRST_ID
+from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.parts.fields import NAMED_NUMBERS, NAMED_TEXTS, NUMBER, typed
 from pynori.server.tasks.etl.pipeline import DISCARDS, FAILURES_MAX, GENERATIONS, RETRIED_IDS, RETRIES, Pipeline, Site
@@ -33,10 +34,10 @@ class EtlKind(ABC):
     string_type: str  # the type of its connection strings
     title: str  # for messages
 
-    def tasks(self, record: Definition) -> list[dict[str, Any]]:
+    def tasks(self, record: Definition) -> list[TaskDefinition]:
         """Return the tasks that have an id and a name. Earlier versions have stored disabled ones unchecked."""
-        tasks = _objects_in(record.get(self.list_name))
-        return [task for task in tasks if isinstance(task.get("TaskId"), int) and task["TaskId"] and task.get("Name")]
+        tasks = map(TaskDefinition, _objects_in(record.get(self.list_name)))
+        return [task for task in tasks if task.id and task.name]
 
     def connection_string(self, record: Definition, task: Definition) -> Definition:
         """Return the connection string that a task names."""
@@ -173,7 +174,7 @@ CDC_SINK: Final = CdcSinkKind("CdcSink", "CdcSinks", "Sql", "CDC Sink")
 KINDS: Final[tuple[EtlKind, ...]] = (*OUTGOING_KINDS, CDC_SINK)
 
 
-def etl_tasks(record: Definition) -> list[tuple[EtlKind, dict[str, Any]]]:
+def etl_tasks(record: Definition) -> list[tuple[EtlKind, TaskDefinition]]:
     """Return all ETL tasks and CDC sinks of a database record, each with its kind."""
     return [(kind, task) for kind in KINDS for task in kind.tasks(record)]
 
@@ -183,9 +184,9 @@ def _objects_in(value: object) -> list[dict[str, Any]]:
     return [item for item in value if isinstance(item, dict)] if isinstance(value, list | tuple) else []
 
 
-def etl_task_named(record: Definition, name: str) -> tuple[EtlKind, dict[str, Any]]:
+def etl_task_named(record: Definition, name: str) -> tuple[EtlKind, TaskDefinition]:
     """Return the ETL task or CDC sink with a case-insensitive name, and its kind. Raises: InvalidArgument."""
     for kind, task in etl_tasks(record):
-        if task["Name"].lower() == name.lower():
+        if task.name.lower() == name.lower():
             return kind, task
     raise InvalidArgument(f"database '{record['DatabaseName']}' has no ETL task '{name[:60]}'")

@@ -27,7 +27,7 @@ class DatabaseEtl(Part):
         wanted = {
             pipeline.key: pipeline
             for kind, task in etl_tasks(record)
-            for pipeline in kind.pipelines(self.site, task, kind.connection_string(record, task))
+            for pipeline in kind.pipelines(self.site, task.stored, kind.connection_string(record, task.stored))
         }
         for key, existing in self._pipelines.items():
             if key in wanted and wanted[key].definition == existing.definition:

@@ -19,6 +19,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.commands.task_statuses import status_id
+from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import Unavailable
@@ -124,13 +125,15 @@ class Pipeline(Task):
 
     def __init__(self, site: Site, task: Mapping[str, Any], name: str, uses: object = None) -> None:
         self.site, self.task, self.name = site, task, name
-        self.id = task["TaskId"]
+        common = TaskDefinition(task)
+        self.id = common.id
+        self.task_name = common.name
         # The task's original id, which stays when an update gives it a new one, as RavenDB does.
-        self.first_id: int = status_id(task)
+        self.first_id = common.status_id
         self.key = f"etl/{self.first_id}/{name}"
-        self.title = f"the ETL task '{task['Name']}'" + (f" (script '{name}')" if name else "")
-        self.definition = (task, uses)
-        self.is_enabled = not task.get("Disabled")
+        self.title = f"the ETL task '{common.name}'" + (f" (script '{name}')" if name else "")
+        self.definition = (task, uses)  # JSON, so that a change of any field replaces the pipeline
+        self.is_enabled = not common.is_disabled
         self.has_overflowed = False  # it has stopped at ETL_FAILURES_MAX, and has not caught up since
         self.generation: int = (task.get(GENERATIONS) or {}).get(name, 0)
         self.retries: int = task.get(RETRIES) or 0
