@@ -12,6 +12,7 @@ import msgspec
 from pynori.cluster.commands.backups import SERVER_WIDE
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.sharding import plain_name
+from pynori.cluster.model.task_definitions import TaskDefinition
 from pynori.errors import InvalidArgument, StorageFailed
 from pynori.http.authentication.backup_rights import admit_backup, admit_steering
 from pynori.http.core.access import Permission
@@ -53,7 +54,7 @@ async def start(request: Request) -> Response:
             begun = msgspec.json.decode(answer.body)
             request.audit_line.begin(operation=begun["OperationId"], node=begun["OperationNodeTag"])
         return answer
-    plan = plan_of(task)
+    plan = plan_of(task.stored)
     wanted = dict.fromkeys(plan.configuration.destinations, is_full)
     # Like a scheduled run it belongs to the database's admins. The caller may be a node that has passed it on.
     run = server.backups.start_task(request.open_database(), plan, wanted)
@@ -67,7 +68,7 @@ async def delay(request: Request) -> Response:
     task, duration = _steered_task(request, database), request.required("duration")
     delay_ms = duration_ms("duration", duration)
     if not await _passed_on(request, database, task, database=database, duration=duration):
-        request.server.backups.delay(database, task["TaskId"], timedelta(milliseconds=delay_ms))
+        request.server.backups.delay(database, task.id, timedelta(milliseconds=delay_ms))
     return Response(204)
 
 
@@ -96,22 +97,22 @@ async def test_destinations(request: Request) -> Response:
         return json_response({"Success": False, "Error": error.message})
 
 
-def _steered_task(request: Request, database: str) -> dict[str, Any]:
+def _steered_task(request: Request, database: str) -> TaskDefinition:
     state = request.server.state
     task = known_task(state.records.shared(leading_group(state, database)), BACKUP, request.number("taskid", 0))
-    request.note(database=plain_name(database), task=task["TaskId"])
-    admit_steering(request, task)
+    request.note(database=plain_name(database), task=task.id)
+    admit_steering(request, task.stored)
     return task
 
 
-async def _passed_on(request: Request, name: str, task: dict[str, Any], **query: str) -> Response | None:
+async def _passed_on(request: Request, name: str, task: TaskDefinition, **query: str) -> Response | None:
     """The answer of the node that is responsible for a task. None: this node has to act."""
     state = request.server.state
-    node = responsible_node(state.records.shared(leading_group(state, name)), task["TaskId"])
+    node = responsible_node(state.records.shared(leading_group(state, name)), task.id)
     if request.flag("here") or node in ("", state.node_tag, *state.away()):
         return None
     path = request.route.path.replace("{db}", quote(plain_name(name)))
-    query |= {"taskId": task["TaskId"], "here": "true"}
+    query |= {"taskId": str(task.id), "here": "true"}
     answer = await relay(state.node_urls("")[node], state.tls, path, query)
     return None if answer is None else Response(200, answer)
 

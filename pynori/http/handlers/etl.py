@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from typing import Any
 
 from pynori.cluster.commands.levels import Feature
@@ -100,7 +100,7 @@ def _set_parquet_format(request: Request, kind: EtlKind, task: dict[str, Any]) -
     from pynori.etl.targets.parquet import FORMAT, NEWEST_FORMAT, choose_format
 
     state = request.server.state
-    earlier = known_task(record_of(request), task_type(kind.name), task["TaskId"]) if task["TaskId"] else None
+    earlier = known_task(record_of(request), task_type(kind.name), task["TaskId"]).stored if task["TaskId"] else None
     task[FORMAT] = choose_format(task, earlier, default=1 if state.nodes_below(Feature.PARQUET_2) else NEWEST_FORMAT)
     if task[FORMAT] > 1:
         state.require_upgraded("version 2 of the Parquet format", Feature.PARQUET_2)
@@ -126,7 +126,7 @@ async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: 
         for _, other in etl_tasks(record):
             if other.name.lower() == task["Name"].lower() and other.id != replaced_id:
                 raise InvalidArgument(f"an ETL task named '{other.name}' already exists")
-        earlier = known_task(record, task_type(kind.name), replaced_id) if replaced_id else {}
+        earlier = known_task(record, task_type(kind.name), replaced_id).stored if replaced_id else {}
         if earlier:  # RavenDB's clients expect a higher id after an update
             record[kind.list_name].remove(earlier)
             task.update({"TaskId": 0, FIRST_ID: status_id(earlier)})
@@ -140,7 +140,7 @@ async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: 
     return await tasks.define(request, task_type(kind.name), task, prepare)
 
 
-def _generations(kind: EtlKind, task: dict[str, Any]) -> dict[str, int]:
+def _generations(kind: EtlKind, task: Mapping[str, Any]) -> dict[str, int]:
     return {name: (task.get(GENERATIONS) or {}).get(name, 0) for name in kind.pipeline_names(task)}
 
 

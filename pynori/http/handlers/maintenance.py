@@ -12,6 +12,7 @@ from pynori.cluster.model import database_topology
 from pynori.cluster.model.database_topology import ALL_NODES, Topology
 from pynori.cluster.model.hand_over import Terms
 from pynori.cluster.model.records import Record
+from pynori.cluster.model.task_definitions import json_to_edit
 from pynori.errors import InvalidArgument, NodesNotReachable, OperationFailed
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
@@ -168,7 +169,7 @@ async def move_task(request: Request) -> Response:
     mentor: dict[str, Any] = {"MentorNode": node, "PinToMentorNode": request.flag("pin")}
 
     def change(stored: Record) -> None:
-        own_task(stored, kinds[found[0]], 0, name).update(mentor)
+        json_to_edit(own_task(stored, kinds[found[0]], 0, name)).update(mentor)
         check_versions(state, stored)
 
     if found[0] in kinds:

@@ -11,6 +11,7 @@ from typing import Any
 from pynori.cluster.commands.backups import ORIGIN
 from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record
+from pynori.cluster.model.task_definitions import TaskDefinition, json_to_edit
 from pynori.errors import InvalidArgument
 from pynori.http.authentication.backup_rights import admit_backup
 from pynori.http.core.access import Permission
@@ -84,8 +85,8 @@ async def delete_connection_string(request: Request) -> Response:
     def change(record: Record) -> None:
         for kind in TASK_TYPES:
             for task in tasks_of(record, kind) if string_type in kind.string_types else ():
-                if task.get("ConnectionStringName") == name:
-                    raise InvalidArgument(f"connection string '{name}' is used by the task '{task['Name']}'")
+                if task.connection_string_name == name:
+                    raise InvalidArgument(f"connection string '{name}' is used by the task '{task.name}'")
         record[list_name].pop(name, None)
 
     return json_response({"RaftCommandIndex": await request.server.state.records.update(request.database_name, change)})
@@ -184,7 +185,7 @@ async def delete(request: Request) -> Response:
     kind, task_id = task_type(request.required("type")), request.number("id", 0)
 
     def change(record: Record) -> None:
-        record[kind.list_name].remove(own_task(record, kind, task_id))
+        record[kind.list_name].remove(own_task(record, kind, task_id).stored)
 
     index = await request.server.state.records.update(request.database_name, change)
     return changed(request, index, task_id)
@@ -200,11 +201,12 @@ async def set_state(request: Request) -> Response:
     def change(record: Record) -> None:
         nonlocal task_id
         task = own_task(record, kind, request.number("key", 0), request.text("taskname"))
-        task["Disabled"] = disabled
+        stored = json_to_edit(task)
+        stored["Disabled"] = disabled
         if not disabled:
-            task.update(named(kind, task))
+            stored.update(named(kind, stored))
             check_versions(request.server.state, record)
-        task_id = task["TaskId"]
+        task_id = task.id
 
     index = await request.server.state.records.update(request.database_name, change)
     return changed(request, index, task_id)
@@ -217,25 +219,25 @@ def changed(request: Request, index: int, task_id: int) -> Response:
     return json_response({"RaftCommandIndex": index, "TaskId": task_id, "ResponsibleNode": node or None})
 
 
-def shape(request: Request, record: Record, kind: TaskType, task: dict[str, Any]) -> dict[str, Any]:
+def shape(request: Request, record: Record, kind: TaskType, task: TaskDefinition) -> dict[str, Any]:
     """A task as clients read it."""
-    node, disabled = responsible_node(record, task["TaskId"]), bool(task.get("Disabled"))
+    node, disabled = responsible_node(record, task.id), task.is_disabled
     status = None
     if node == request.server.node_tag and not disabled and kind.stays_loaded:
-        status = request.server.databases.find(record["DatabaseName"]).tasks.status(task["TaskId"])
+        status = request.server.databases.find(record["DatabaseName"]).tasks.status(task.id)
     connection, error = status or ("None" if disabled else "NotOnThisNode", None)
-    working = request.server.backups.shape(record["DatabaseName"], task["TaskId"]) if kind is BACKUP else {}
+    working = request.server.backups.shape(record["DatabaseName"], task.id) if kind is BACKUP else {}
     if kind.name == "CdcSink" and (opened := request.server.databases.look_up(record["DatabaseName"])[0]):
-        working = next((each.details() for each in opened.etl.pipelines() if each.id == task["TaskId"]), {})
+        working = next((each.details() for each in opened.etl.pipelines() if each.id == task.id), {})
     url = request.node_urls().get(node)
     return {
-        "TaskId": task["TaskId"],
-        "TaskName": task["Name"],
+        "TaskId": task.id,
+        "TaskName": task.stored_name,
         "TaskType": kind.name,
         "TaskState": "Disabled" if disabled else "Enabled",
         "TaskConnectionStatus": connection,
         "ResponsibleNode": {"NodeTag": node or None, "NodeUrl": url, "ResponsibleNode": node or None},
-        "MentorNode": task.get("MentorNode") or None,
-        "PinToMentorNode": bool(task.get("PinToMentorNode")),
-        **shown_to(request, {"Error": error, **kind.shape(record, task), **working}),
+        "MentorNode": task.stored.get("MentorNode") or None,
+        "PinToMentorNode": task.is_pinned,
+        **shown_to(request, {"Error": error, **kind.shape(record, task.stored), **working}),
     }

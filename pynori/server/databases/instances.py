@@ -26,7 +26,7 @@ from pynori.runtime.reporting import log
 from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.databases.ongoing import TASK_TYPES
+from pynori.server.databases.ongoing import TASK_TYPES, tasks_of
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.process import open_files
@@ -96,7 +96,7 @@ class Instances:
         if has_periodic_work(record) or is_shard(record):
             return True
         kinds = (kind for kind in TASK_TYPES if kind.stays_loaded)
-        return any(not task.get("Disabled") for kind in kinds for task in record.get(kind.list_name) or ())
+        return any(not task.is_disabled for kind in kinds for task in tasks_of(record, kind))
 
     def may_load(self, key: str) -> bool:
         """Whether a database is unloaded, and is still the one that this node is to serve under its name."""

@@ -8,9 +8,8 @@ string. One member of the database does the task (`responsible.py`). A new type 
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import Any
 
 from pynori import limits
@@ -18,7 +17,7 @@ from pynori.cluster.commands import backups
 from pynori.cluster.commands.levels import Feature
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import is_shard
-from pynori.cluster.model.task_definitions import all_tasks, json_to_edit
+from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
@@ -51,15 +50,11 @@ class TaskType:
     title: str  # The default name of a task. If it names a connection string, " to " and that name are appended.
     stays_loaded: bool  # True: the database's task runner runs it. False: a service loads the database for each run.
     # Given the record and a definition, returns the JSON fields that are specific to this type.
-    shape: Callable[[Record, Record], dict[str, Any]]
+    shape: Callable[[Record, Mapping[str, Any]], dict[str, Any]]
+    definitions: Callable[[Record], Sequence[TaskDefinition]]  # reads the tasks of this type from a record
     checked: Callable[[dict[str, Any]], dict[str, Any]] = dict  # a definition as it is stored; raises to refuse it
-    definitions: Callable[[Record], list[dict[str, Any]]] | None = None  # None: all that stand in its list
     count_limit: str = ""  # the name in `limits` of how many a database may have
     checked_when_disabled: bool = True  # False: a record may bring anything, until the task is switched on
-
-
-def _etl_json(kind: etl.EtlKind, record: Record) -> list[dict[str, Any]]:
-    return [json_to_edit(task) for task in kind.tasks(record)]
 
 
 BACKUP = TaskType(
@@ -72,7 +67,7 @@ BACKUP = TaskType(
     stays_loaded=False,
     shape=definition.shape,
     checked=definition.checked,
-    definitions=backups.backup_tasks,
+    definitions=lambda record: [TaskDefinition(stored) for stored in backups.backup_tasks(record)],
     count_limit="BACKUP_TASKS_MAX",
     checked_when_disabled=False,
 )
@@ -87,12 +82,13 @@ TASK_TYPES = (
         stays_loaded=True,
         shape=external_replication.shape,
         checked=external_replication.checked,
+        definitions=external_replication.replication_tasks,
     ),
     BACKUP,
     *(
         TaskType(
-            each.name, each.list_name, "", "", (each.string_type,), each.title, True, each.describe, each.validate,
-            partial(_etl_json, each), "ETL_TASKS_MAX", checked_when_disabled=False,
+            each.name, each.list_name, "", "", (each.string_type,), each.title, True, each.describe, each.tasks,
+            each.validate, "ETL_TASKS_MAX", checked_when_disabled=False,
         )
         for each in etl.KINDS
     ),
@@ -108,18 +104,20 @@ def task_type(name: str) -> TaskType:
     raise InvalidArgument(f"the type of an ongoing task must be one of {known}, got '{name[:40]}'")
 
 
-def tasks_of(record: Record, kind: TaskType) -> list[dict[str, Any]]:
-    """The definitions of a type."""
-    return kind.definitions(record) if kind.definitions else list(record[kind.list_name])
+def tasks_of(record: Record, kind: TaskType) -> Sequence[TaskDefinition]:
+    """Return the definitions of a type."""
+    return kind.definitions(record)
 
 
-def find_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any] | None:
+def find_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> TaskDefinition | None:
     """The definition of a task as it stands in the record, by its name if one is given, else by its id."""
-    field, value = ("Name", name) if name else ("TaskId", task_id)
-    return next((task for task in tasks_of(record, kind) if task[field] == value), None)
+    tasks = tasks_of(record, kind)
+    if name:
+        return next((task for task in tasks if task.stored_name == name), None)
+    return next((task for task in tasks if task.id == task_id), None)
 
 
-def known_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any]:
+def known_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> TaskDefinition:
     """As `find_task`. Raises: InvalidArgument when there is none."""
     task = find_task(record, kind, task_id, name)
     if task is None:
@@ -128,11 +126,11 @@ def known_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> 
     return task
 
 
-def own_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any]:
+def own_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> TaskDefinition:
     """As `known_task`, for a change. Raises: InvalidArgument also for the copy of a server-wide task."""
     task = known_task(record, kind, task_id, name)
-    if task.get(backups.ORIGIN):
-        raise InvalidArgument(f"'{task['Name']}' is a server-wide task. Change it there, or exclude this database.")
+    if task.stored.get(backups.ORIGIN):
+        raise InvalidArgument(f"'{task.name}' is a server-wide task. Change it there, or exclude this database.")
     return task
 
 
@@ -159,7 +157,7 @@ def check_versions(state: ClusterState, record: Record) -> None:
     """Raise OperationFailed if a node's version, or a shard, would run a task of this record wrongly or not at all."""
     if any(task.is_pinned or task.delay_ms for task in external_replication.replication_tasks(record)):
         state.require_upgraded("a delayed or pinned task", Feature.DELAYED_AND_PINNED_TASKS)
-    if any(not backup.get("Disabled") for backup in tasks_of(record, BACKUP)):
+    if any(not backup.is_disabled for backup in tasks_of(record, BACKUP)):
         state.require_upgraded(status.FEATURE, Feature.BACKUP_TASKS)
     if any(not task.is_disabled for _, task in etl.etl_tasks(record)):
         state.require_upgraded("ETL tasks", Feature.ETL)
@@ -175,17 +173,18 @@ def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: 
     """
     id = task["TaskId"]
     if kind is BACKUP:
-        task = definition.with_day_matching(task, find_task(record, kind, id))
+        earlier = find_task(record, kind, id)
+        task = definition.with_day_matching(task, earlier.stored if earlier else None)
     if id:
         # A program that defines its task anew at each start must not put off the first run each time.
-        if created_at := own_task(record, kind, id).get("CreatedAt"):
+        if created_at := own_task(record, kind, id).stored.get("CreatedAt"):
             task = {**task, "CreatedAt": created_at}
     elif kind.count_limit and len(tasks_of(record, kind)) >= (count_max := getattr(limits, kind.count_limit)):
         raise LimitExceeded(f"{kind.count_limit}: the database has {count_max} {kind.title.lower()} tasks")
     else:
         taken = {id for other in all_tasks(record) for id in (other.id, other.status_id)}
         id = next(number for number in itertools.count(first_id) if number not in taken)
-    others = [each for each in tasks_of(record, kind) if each["TaskId"] != id]
+    others = [other.stored for other in tasks_of(record, kind) if other.id != id]
     record[kind.list_name] = [*others, {**task, "TaskId": id}]
     return int(id)
 

@@ -189,7 +189,8 @@ class RecordImport:
         """It replaces the task of its name. Its mentor was a node of another cluster."""
         kind = task_type("Replication")
         task = named(kind, {**given, "MentorNode": None, "PinToMentorNode": False})
-        task["TaskId"] = (find_task(record, kind, 0, task["Name"]) or {}).get("TaskId", 0)
+        earlier = find_task(record, kind, 0, task["Name"])
+        task["TaskId"] = earlier.id if earlier else 0
         task["Disabled"] |= self._options.disable_tasks
         put_task(record, kind, task, record["Etag"] + 1)
         check_versions(self._state, record)
