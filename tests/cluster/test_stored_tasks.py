@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from pynori.cluster.commands.backups import backup_tasks
 from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks, disable
 from pynori.server.tasks.etl.kinds import etl_task_named
 from pynori.server.tasks.external_replication import destination_of, replication_tasks
@@ -68,3 +69,10 @@ def test_an_etl_task_is_found_by_name_among_odd_ones() -> None:
     record = {"RavenEtls": odd_tasks, "SqlEtls": 5, "CdcSinks": [{"TaskId": 8, "FirstTaskId": 2, "Name": "Sink"}]}
     kind, task = etl_task_named(record, "SINK")
     assert (kind.name, task.id, task.status_id) == ("CdcSink", 8, 2)
+
+
+def test_a_backup_task_needs_an_id_and_a_name_of_any_type() -> None:
+    incomplete = [7, {}, {"TaskId": 0, "Name": "new"}, {"TaskId": "1", "Name": "n"}, {"TaskId": 2, "Name": ""}]
+    listed = [*incomplete, {"TaskId": 3, "Name": 5}, {"TaskId": 4, "Name": "all", "ServerWideTaskId": 9}]
+    tasks = backup_tasks({"PeriodicBackups": listed})
+    assert [(task.id, task.stored_name, task.is_server_wide) for task in tasks] == [(3, 5, False), (4, "all", True)]

@@ -5,13 +5,14 @@ from __future__ import annotations
 import itertools
 import posixpath
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, Final
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import plain_name
-from pynori.cluster.model.task_definitions import all_tasks
+from pynori.cluster.model.stored_json import as_list
+from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
 from pynori.errors import InvalidArgument, LimitExceeded
 
 SERVER_WIDE = "backups"  # a key of the table `cluster`
@@ -19,11 +20,18 @@ LIST_NAME = "PeriodicBackups"  # the field of a record that holds the tasks
 ORIGIN = "ServerWideTaskId"  # the field of a copy that names its original
 
 
-def backup_tasks(record: Mapping[str, Any]) -> list[dict[str, Any]]:
-    """Those with an id and a name. Version 0.1 has stored in this field whatever a client gave."""
-    listed = record.get(LIST_NAME)
-    tasks = [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
-    return [each for each in tasks if isinstance(each.get("TaskId"), int) and each["TaskId"] and each.get("Name")]
+class BackupTask(TaskDefinition):
+    """The definition of a backup task. `plan_of` validates and reads its schedule and its destinations."""
+
+    def __init__(self, stored: Mapping[str, Any]) -> None:
+        super().__init__(stored)
+        self.is_server_wide: Final = bool(stored.get(ORIGIN))  # it is this database's copy of a server-wide task
+
+
+def backup_tasks(record: Mapping[str, Any]) -> list[BackupTask]:
+    """Return the tasks that have an id and a name. Version 0.1 has stored in this field whatever a client gave."""
+    tasks = (BackupTask(stored) for stored in as_list(record.get(LIST_NAME)) if isinstance(stored, dict))
+    return [task for task in tasks if task.id and task.name]
 
 
 def put_server_wide(view: View, fields: Fields, index: int) -> str:
@@ -54,15 +62,16 @@ def delete_server_wide(view: View, fields: Fields, index: int) -> None:
 def with_server_wide(view: View, record: Record) -> Record:
     """The record with a copy of each server-wide task that concerns it, and with no other copies."""
     name, listed = plain_name(record["DatabaseName"]), backup_tasks(record)
-    ids = {task[ORIGIN]: task["TaskId"] for task in listed if task.get(ORIGIN)}
-    tasks = [task for task in listed if not task.get(ORIGIN)]
+    ids = {task.stored[ORIGIN]: task.id for task in listed if task.is_server_wide}
+    tasks = [task.stored for task in listed if not task.is_server_wide]
     taken = {task.id for task in all_tasks(record)}
     for shared in view.get("cluster", SERVER_WIDE) or ():
         if name.lower() not in map(str.lower, shared["ExcludedDatabases"] or ()):
             id = ids.get(shared["TaskId"]) or next(n for n in itertools.count(shared["TaskId"]) if n not in taken)
             taken.add(id)
             tasks.append(_copy_for(name, shared, id))
-    return record if tasks == listed else {**record, LIST_NAME: tasks}
+    is_unchanged = tasks == [task.stored for task in listed]
+    return record if is_unchanged else {**record, LIST_NAME: tasks}
 
 
 def _store(view: View, tasks: list[Any], index: int) -> None:

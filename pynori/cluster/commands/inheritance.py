@@ -46,7 +46,7 @@ def inherit_positions(
 
 def pass_backup_statuses(view: View, old_name: str, new_name: str) -> None:
     """Give the statuses of a database's backups to the group that is its first shard from now on."""
-    ids = {"0", *(str(task["TaskId"]) for task in backup_tasks(view.record(new_name)))}  # 0 is for one-time backups
+    ids = {"0", *(str(task.id) for task in backup_tasks(view.record(new_name)))}  # 0 is for one-time backups
     passed = {id: status for id, status in (view.get(STATUSES, old_name.lower()) or {}).items() if id in ids}
     if passed and new_name != old_name:
         view.put(STATUSES, new_name.lower(), {**(view.get(STATUSES, new_name.lower()) or {}), **passed})

@@ -9,10 +9,10 @@ from collections.abc import Container, Iterable
 import msgspec
 
 from pynori.cluster.commands import subscriptions
-from pynori.cluster.commands.backups import LIST_NAME, ORIGIN, backup_tasks
+from pynori.cluster.commands.backups import LIST_NAME, backup_tasks
 from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record
 from pynori.cluster.model.sharding import is_shard, plain_name, without_sharding
-from pynori.cluster.model.task_definitions import all_tasks, disable
+from pynori.cluster.model.task_definitions import all_tasks, disable, json_to_edit
 
 _OF_CLUSTER = (
     "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
@@ -24,7 +24,7 @@ def backed_up(record: Record) -> Record:
     if is_shard(record):
         record = {**without_sharding(record), "DatabaseName": plain_name(record["DatabaseName"])}
     own = {field: value for field, value in record.items() if field not in _OF_CLUSTER}
-    return own | {LIST_NAME: [task for task in backup_tasks(record) if not task.get(ORIGIN)]}
+    return own | {LIST_NAME: [task.stored for task in backup_tasks(record) if not task.is_server_wide]}
 
 
 def with_subscriptions(record: Record, stored: Iterable[tuple[bytes, bytes]]) -> Record:
@@ -56,6 +56,6 @@ def fill_reservation(
         if paused is None or task.id in paused:
             disable(task)
     for backup in backup_tasks(record):
-        backup.update(stamp)
+        json_to_edit(backup).update(stamp)
     ids = itertools.count(max((task.id for task in all_tasks(record)), default=0) + 1)
-    record[LIST_NAME] += [task | {"TaskId": next(ids)} for task in server_wide]
+    record[LIST_NAME] += [{**task.stored, "TaskId": next(ids)} for task in server_wide]

@@ -67,7 +67,7 @@ BACKUP = TaskType(
     stays_loaded=False,
     shape=definition.shape,
     checked=definition.checked,
-    definitions=lambda record: [TaskDefinition(stored) for stored in backups.backup_tasks(record)],
+    definitions=backups.backup_tasks,
     count_limit="BACKUP_TASKS_MAX",
     checked_when_disabled=False,
 )

@@ -17,7 +17,7 @@ import msgspec
 
 from pynori.backup import names
 from pynori.backup.source import Origin
-from pynori.cluster.commands.backups import ORIGIN, backup_tasks
+from pynori.cluster.commands.backups import backup_tasks
 from pynori.cluster.model.records import Record
 from pynori.cluster.model.sharding import plain_name
 from pynori.cluster.model.task_definitions import TaskDefinition, all_tasks
@@ -51,7 +51,7 @@ class RestoredTask(msgspec.Struct, rename="pascal"):
 def tasks_in(record: Record) -> list[tuple[RestoredTask, TaskDefinition]]:
     """The database's own tasks, each with its definition."""
     rows: list[tuple[str, str, TaskDefinition]] = [
-        (BACKUP, _backup_addresses(task), TaskDefinition(task)) for task in backup_tasks(record) if not task.get(ORIGIN)
+        (BACKUP, _backup_addresses(task.stored), task) for task in backup_tasks(record) if not task.is_server_wide
     ]
     for replication in external_replication.replication_tasks(record):
         target = external_replication.destination_of(record, replication)

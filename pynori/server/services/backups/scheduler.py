@@ -19,7 +19,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori import limits
 from pynori.backup.schedule import Due
-from pynori.cluster.commands.backups import backup_tasks
+from pynori.cluster.commands.backups import BackupTask, backup_tasks
 from pynori.cluster.commands.task_statuses import STATUSES
 from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model.sharding import plain_name
@@ -142,13 +142,8 @@ class Backups(Service):
 
     def last_success(self, database: str) -> datetime | None:
         """When the last backup began that succeeded, whether a task made it or a request."""
-        ids = [
-            0,
-            *(
-                task["TaskId"]
-                for task in backup_tasks(self._state.records.shared(leading_group(self._state, database)))
-            ),
-        ]
+        record = self._state.records.shared(leading_group(self._state, database))
+        ids = [0, *(task.id for task in backup_tasks(record))]
         destinations = (destination for id in ids for destination in self.status(database, id).destinations.values())
         return max((destination.current_at for destination in destinations if destination.current_at), default=None)
 
@@ -178,17 +173,17 @@ class Backups(Service):
         plan = self._plans.get(key.database.lower(), {}).get(key.task_id)
         return plan if isinstance(plan, Plan) else None
 
-    def unusable(self) -> Iterator[tuple[str, dict[str, Any], str]]:
+    def unusable(self) -> Iterator[tuple[str, BackupTask, str]]:
         """The tasks that are switched on and cannot run: the name of the database, the task, and why."""
         for key, plans in self._plans.items():
             record = self._state.records.shared(key)
             for task in backup_tasks(record):
-                if isinstance(why := plans.get(task["TaskId"]), str):
+                if isinstance(why := plans.get(task.id), str):
                     yield plain_name(record["DatabaseName"]), task, why
 
     def problems(self) -> list[Problem]:
         """One for each task that has failed or is late, on whichever node."""
-        problems = [Problem(f"backup/{task['TaskId']}", why, database=name) for name, task, why in self.unusable()]
+        problems = [Problem(f"backup/{task.id}", why, database=name) for name, task, why in self.unusable()]
         for name, plan in self.plans():
             if error := self._error(plan, self.status(name, plan.id)):
                 problems.append(Problem(f"backup/{plan.id}", f"the backup '{plan.name}' has failed: {error}").of(name))
@@ -239,12 +234,12 @@ class Backups(Service):
         is_leading = records.has(key) and leading_group(self._state, key).lower() == key
         tasks = backup_tasks(records.shared(key)) if is_leading and not records.is_disabled(key) else ()
         for task in tasks:
-            if not task.get("Disabled"):
+            if not task.is_disabled:
                 plans = self._plans.setdefault(key, {})
                 try:
-                    plans[task["TaskId"]] = plan_of(task)
+                    plans[task.id] = plan_of(task.stored)
                 except Exception as error:  # whatever version 0.1 has stored, the server and the other tasks go on
-                    plans[task["TaskId"]] = f"the backup '{task['Name']}' cannot run: {error}"
+                    plans[task.id] = f"the backup '{task.name}' cannot run: {error}"
                 self._changed.set()
         for task_id in before.keys() - self._plans.get(key, {}).keys() if records.has(key) else ():
             self._stop(TaskKey(records.shared(key)["DatabaseName"], records.group_id(key), task_id))
@@ -363,5 +358,5 @@ def _families(backups: Backups, now: datetime) -> Iterable[Metric]:
             for name, value in values.items():
                 families[name].add_metric([database, str(plan.id), plan.name, kind], value)
     for database, task, _ in backups.unusable():  # an alert needs a sample
-        families["success_timestamp_seconds"].add_metric([database, str(task["TaskId"]), str(task["Name"]), ""], 0)
+        families["success_timestamp_seconds"].add_metric([database, str(task.id), task.name, ""], 0)
     return families.values()

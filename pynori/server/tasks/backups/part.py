@@ -30,9 +30,10 @@ class DatabaseBackups(Part):
         group = leading_group(self._state, record["DatabaseName"])
         etags = []
         for task in backup_tasks(record):
-            if not task.get("Disabled"):
-                known = agreed_status(self._state, group, task["TaskId"]).destinations
-                etags += [self._etag_in(known[kind].last) if kind in known else 0 for kind in destination_kinds(task)]
+            if not task.is_disabled:
+                known = agreed_status(self._state, group, task.id).destinations
+                kinds = destination_kinds(task.stored)
+                etags += [self._etag_in(known[kind].last) if kind in known else 0 for kind in kinds]
         if etags:
             self._database.tombstones.hold(OWNER, min(etags))
         else:
