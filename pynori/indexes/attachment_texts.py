@@ -1,6 +1,7 @@
-"""The text or the vector of an attachment for a map, which asks for it by hash and size.
+"""Reads the content of an attachment for an index's map, as a string or as a vector.
 
-An index notes no reference to it: a content never changes, and a document is written anew when its attachments change.
+The map identifies the content by its hash and size. The index need not track this load, as it does for loaded
+documents: the content of a hash never changes, and a document gets a new version whenever its attachments change.
 """
 
 from __future__ import annotations
@@ -24,12 +25,15 @@ ENCODINGS: Final = {
 
 
 def attachment_text(snapshot: DocumentSnapshot, question: str) -> bytes:
-    """The text as JSON. Raises: PynoriError."""
+    """Return, as JSON, the string or vector that a map asks for. `question` is its encoded request.
+
+    Raises: PynoriError.
+    """
     return answer(snapshot, question, {"attachmentText": _text, "attachmentVector": _vector})
 
 
 def readable_size_bytes(snapshot: DocumentSnapshot, id: str) -> int:
-    """How much a map can read of the attachments of a document."""
+    """Return the total size of a document's attachments, without those that are too large for a map to read."""
     sizes = (each["Size"] for each in metadata_of(snapshot, id).get("@attachments") or ())
     return sum(size for size in sizes if size <= INDEX_ATTACHMENT_SIZE_BYTES_MAX)
 

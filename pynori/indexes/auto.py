@@ -1,12 +1,14 @@
-"""The definition of an automatic index: which fields of which collection it holds, its name, and what it covers.
+"""The definition of an automatic index: which fields of which collection it holds, and what it is called.
 
-A query's needs make a definition. `covers` says whether an index serves a need, and `merged` makes the one index that
-serves two. `to_build` makes the definition for a new need, which covers all earlier ones of the same kind, too. So a
-collection ends with one automatic index, one for each grouping, and one for each set of fields with vectors.
+The database creates an automatic index for a query that names no index. The fields that such a query requires are
+themselves expressed as a definition, called a *need*. An index *covers* a need if it has all of those fields, each
+indexed in the required way. When no index covers a need, `to_build` merges the need with the existing definitions of
+the same kind, so that the new index can replace them. A collection thus ends up with one automatic index, plus one for
+each grouping and one for each set of vector fields.
 
-An index keeps a field under its path. When texts are kept in a special way, that stands around the path: `Name`,
-`exact(Name)`, `search(Name)`. The index of a grouping keeps its keys under their paths, a sum under the path that is
-summed, and the count under `Count`. Where such a name is taken, they are `sum(path)` and `count()`.
+An index field is named after its path in the documents, wrapped in the way its strings are indexed: `Name`,
+`exact(Name)`, `search(Name)`. The index of a grouping names its keys by their paths, a sum by the summed path, and the
+count `Count`. If such a name is already taken, it uses `sum(path)` and `count()`.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ class AutoField:
     path: str = ""
 
     def merged(self, other: AutoField) -> AutoField:
-        """The field that serves both."""
+        """Return a field that is indexed in all the ways that either of the two fields is."""
         return replace(
             self,
             plain=self.plain or other.plain,
@@ -71,7 +73,7 @@ class AutoField:
 
     @property
     def vectors(self) -> tuple[str, VectorFieldOptions] | None:
-        """The path and the options of a field with vectors. Its name says both."""
+        """The path and the options of a vector field, both parsed from its name. None for any other field."""
         match = None if self.plain else _VECTORS.fullmatch(self.name)
         if match is None:
             return None
@@ -102,7 +104,7 @@ class AutoField:
         return {
             "Name": self.name,
             "Storage": "No",
-            # Clients know one word here; all of them are in the list beside it.
+            # Clients expect a single value in `Indexing`. `Indexings` has the complete list.
             "Indexing": words[0] if words else "Default",
             "Indexings": (["Default"] if self.plain else []) + words,
             "Aggregation": self.aggregation,
@@ -132,7 +134,7 @@ class AutoField:
 
 @dataclass(frozen=True, slots=True)
 class AutoGroup:
-    """One key of a grouping. as_whole: an array is one key, instead of each of its items."""
+    """One key of a grouping. With `as_whole`, an array is a single key. Otherwise each of its items is a key."""
 
     path: str
     as_whole: bool = False
@@ -161,9 +163,10 @@ class AutoGroup:
 
 @dataclass(frozen=True, slots=True)
 class AutoIndexDefinition:
-    """What an auto index holds. collection: as documents spell it, or `@all_docs`.
+    """The definition of an automatic index.
 
-    given_name: the name under which it is stored; empty: the one that its fields make.
+    collection: the name as the documents spell it, or `@all_docs`.
+    given_name: the name under which the index is stored. If it is empty, the name is derived from the fields.
     """
 
     collection: str
@@ -206,9 +209,10 @@ class AutoIndexDefinition:
         return f"{name[:NAME_CHARACTERS_MAX]}...{blake2b(name.encode(), digest_size=8).hexdigest()}"
 
     def named_among(self, taken: Mapping[str, object]) -> AutoIndexDefinition:
-        """This definition with a name of its own. taken: other definitions by lower-case name.
+        """Return this definition with a name that no different index has. `taken` is keyed by lower-case name.
 
-        Different definitions may make one name: fields that differ in case alone, or a field with and without `search`.
+        Different definitions can derive the same name: their fields may differ only in case, or only one of them may
+        keep a searched field plain too. A number is then appended.
         """
         name, number = self.name, 1
         while (other := taken.get(name.lower())) is not None:
@@ -259,7 +263,7 @@ class AutoIndexDefinition:
         return self.vector_fields == other.vector_fields
 
     def covers(self, other: AutoIndexDefinition) -> bool:
-        """Whether an index of this definition answers what the other one does."""
+        """Return whether an index with this definition can run every query that one with `other` can."""
         if not self.same_kind(other):
             return False
         return all(name in self.fields and self.fields[name].covers(wanted) for name, wanted in other.fields.items())
@@ -360,12 +364,12 @@ def to_build(need: AutoIndexDefinition, existing: Iterable[AutoIndexDefinition])
 
 
 def count_field(keys: Collection[str]) -> str:
-    """The field with the count of a group. keys: the paths that are grouped by."""
+    """Return the name of the field that holds a group's count. `keys` are the paths that are grouped by."""
     return "count()" if COUNT_FIELD in keys else COUNT_FIELD
 
 
 def sum_field(path: str, keys: Collection[str]) -> str:
-    """The field with the sum of a path. keys: the paths that are grouped by."""
+    """Return the name of the field that holds the sum of a path. `keys` are the paths that are grouped by."""
     return f"sum({path})" if path in keys or path == COUNT_FIELD else path
 
 

@@ -1,7 +1,8 @@
-"""Feeds an automatic index with the values at paths of documents.
+"""Feeds an automatic index without grouping: the values at given paths of each document become its entry.
 
-The engine does so natively, unless a field holds places or vectors. Then the interpreter feeds all fields of the
-index, since a document is put as a whole.
+`feeding.py` describes what a feeder is and what its methods do. The engine normally extracts and indexes the values by
+itself. If the index has a geospatial field (a *place*) or a vector field, Python builds the entries instead. It then
+does so for all fields, because the entry of a document is written as a whole.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _decode = msgspec.json.Decoder(list[tuple[int, Any]]).decode
 
 
 class AutoMapFeeder:
-    """Of an automatic index without grouping."""
+    """The feeder of an automatic index without grouping."""
 
     loaded_collections: frozenset[str | None] = frozenset()
     reads_values = False
@@ -53,7 +54,7 @@ class AutoMapFeeder:
         self._options.update({name: FieldOptions(vector=options) for name, (_, options) in self._vectors.items()})
         self._embedder = embedder
         self._vectors_max = EMBEDDING_BATCH_DOCUMENTS_MAX if definition.may_embed else VECTOR_BATCH_DOCUMENTS_MAX
-        self._native = not (self._places or self._vectors)  # its words are cut by an analyzer that the engine has
+        self._native = not (self._places or self._vectors)  # The engine has the analyzer that searches use.
         self.declared_fields: frozenset[str] | None = frozenset((*definition.fields, *self._options))
         self._paths: FieldPaths | None = None
         self._entries: EntryWriter | None = None
@@ -110,7 +111,7 @@ class AutoMapFeeder:
 
     @cached_property
     def _all_paths(self) -> FieldPaths:
-        """The paths of fields and of places, each once, numbered from 0."""
+        """The distinct document paths of all ordinary and geospatial fields, numbered from 0."""
         paths = {path for _, path, _ in self._fields}.union(*self._places.values())
         return FieldPaths(list(enumerate(sorted(paths))))
 
@@ -134,7 +135,10 @@ class AutoMapFeeder:
 
 
 def _values_at(content: Any, path: str) -> list[Any]:
-    """What lies at a path, through all arrays on the way. Unlike FieldPaths it leaves the last arrays whole."""
+    """Return the values at a path, descending into all arrays on the way.
+
+    Unlike FieldPaths, this does not flatten an array at the end of the path, because that array may be a vector.
+    """
     found = [content]
     if path in content:  # also a name with dots
         return [content[path]]
@@ -146,7 +150,7 @@ def _values_at(content: Any, path: str) -> list[Any]:
 
 
 def kept_fields(each: AutoField) -> list[tuple[str, str, FieldOptions]]:
-    """(name in the index, path in documents, options) of what is kept for a field."""
+    """Return the index fields that are kept for a field, each as (name in the index, document path, options)."""
     if each.spatial or each.vectors:
         return []
     kept = []

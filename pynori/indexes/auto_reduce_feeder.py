@@ -44,7 +44,7 @@ class GroupFeeder:
         self._groups.delete(id)
 
     def put_rows(self, id: str, rows: Sequence[tuple[bytes, bytes]]) -> None:
-        """Put rows, each with its key, that no map of this feeder has made."""
+        """Add ready-made (key, row) pairs under an id. This is how the rows of several shards are merged."""
         assert self._groups is not None, "start comes first"
         self._groups.put(id, rows)
 
@@ -57,7 +57,7 @@ class AutoReduceFeeder(GroupFeeder):
     references: References | None = None
 
     def __init__(self, definition: AutoIndexDefinition, takes_parts: bool = False) -> None:
-        """takes_parts: a row may stand for many documents."""
+        """Set `takes_parts` when merging shards, where a single row may stand for many documents."""
         self._takes_parts = takes_parts
         everything = definition.collection.lower() == ALL_DOCUMENTS
         self.collections: tuple[str, ...] | None = None if everything else (definition.collection,)
@@ -78,7 +78,7 @@ class AutoReduceFeeder(GroupFeeder):
             self.paths = GroupPaths(self._keys, definition.summed_paths, as_array=wholes)
         except ValueError as error:
             raise CompilationError(str(error), "Fields") from None
-        # A key that is also asked for in another way is kept in that way too.
+        # If a key is also searched or compared exactly, the index keeps those forms of it too.
         self._kept = [kept for key in self._keys if key in definition.fields
                       for kept in kept_fields(definition.fields[key])]  # fmt: skip
         self._options = {name: options for name, _, options in self._kept}
@@ -124,7 +124,7 @@ class AutoReduceFeeder(GroupFeeder):
         return result
 
     def document(self, key: bytes, row: bytes) -> dict[str, Any]:
-        """The result that a row of a group stands for. Raises: ValueError."""
+        """Convert a group's key and reduced row into the result that a query returns. Raises: ValueError."""
         count, sums = self.paths.reduce.unpack(row)
         document: dict[str, Any] = dict(zip(self._keys, msgspec.json.decode(key), strict=True))
         for name, total in zip(self._sums, sums, strict=True):
@@ -134,14 +134,17 @@ class AutoReduceFeeder(GroupFeeder):
 
 
 def result_of(fed: Fed, program: RowProgram) -> FeedResult:
-    """What a native feed has done, with the documents that its program has refused."""
+    """Convert the engine's report into a FeedResult, with the errors of the documents that `program` rejected."""
     result = FeedResult.of(fed)
     result.errors = [(id, action, text[:INDEX_ERROR_SIZE_MAX]) for id, action, text in program.take_errors()]
     return result
 
 
 def plain_fields(entries: EntryWriter, names: Iterable[str]) -> list[tuple[bytes, int]]:
-    """The name and number of each field of a result; empty when one of them is kept in another way."""
+    """Return the name and number of each field, so that the engine can index results without Python.
+
+    Return an empty list if any of the fields is not a plain one.
+    """
     fields: list[tuple[bytes, int]] = []
     for name in names:
         try:

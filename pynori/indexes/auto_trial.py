@@ -1,4 +1,8 @@
-"""The groups of an automatic map-reduce index, with what each document adds to them. Nothing is stored."""
+"""A dry run of an automatic map-reduce index, which shows its groups and what each document contributes to them.
+
+This is the counterpart of `trial.py` for automatic indexes. It works on a temporary index in memory, and stores
+nothing. A *row* is the contribution of one document to one group: a count and the values to be summed.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,11 @@ if TYPE_CHECKING:
 
 
 def auto_tree(definition: AutoIndexDefinition, database: Database, documents_max: int, id: str = "") -> dict[str, Any]:
-    """As `try_definition`. Blocks. Raises: InvalidArgument, CompilationError."""
+    """Return the groups of the first `documents_max` documents of each collection, with their rows and results.
+
+    If `id` is given, return only the groups to which that document contributes. The result has the same form as that of
+    `trial.try_definition`. Blocks. Raises: InvalidArgument, CompilationError.
+    """
     feeder = AutoReduceFeeder(definition)
     rows: dict[bytes, list[tuple[str, bytes]]] = {}  # (document, row) by key
     count, is_complete = 0, True
@@ -51,7 +59,11 @@ def auto_tree(definition: AutoIndexDefinition, database: Database, documents_max
 def _rows(
     feeder: AutoReduceFeeder, groups: ReduceStore, snapshot: DocumentSnapshot, document: StoredDocument
 ) -> list[tuple[bytes, bytes]]:
-    """The groups of a store that holds only this document are its rows."""
+    """Return the (key, row) pairs of one document.
+
+    The document is fed into the empty store and reduced alone, so each group's result is the document's own row. It is
+    then removed again.
+    """
     groups.feed(snapshot, document.collection, document.etag - 1, feeder.paths, documents_max=1)
     found = [(each.key, each.result) for each in groups.reduce(feeder.paths.reduce) if each.result is not None]
     groups.delete(document.id)
@@ -62,6 +74,7 @@ def _reduced(
     feeder: AutoReduceFeeder, groups: ReduceStore, rows: dict[bytes, list[tuple[str, bytes]]],
     errors: list[dict[str, str]],
 ) -> Iterator[dict[str, Any]]:  # fmt: skip
+    """Reduce the collected rows, and yield each group for display. Failures are appended to `errors`."""
     for number, (key, row) in enumerate((key, row) for key, each in rows.items() for _, row in each):
         groups.put(str(number), [(key, row)])
     for group in groups.reduce(feeder.paths.reduce):

@@ -1,9 +1,11 @@
-"""Catches up with many scattered changes in the order of the index's pages, and not of their etags.
+"""Lets an index catch up with many scattered updates in the order of its own pages, instead of in etag order.
 
-A commit holds only so many changed pages. In etag order each document changes pages of its own, and a large index is
-written many times over. In the order of its pages, the documents of a commit share them. The stored progress stays
-before such a backlog until its changed documents are in, so after a restart they are fed again, which changes nothing.
-New documents come last and keep their order.
+A commit can hold only a limited number of changed pages. In etag order, each updated document tends to touch different
+pages, so a large index is rewritten many times over. In page order, the documents of one commit share their pages.
+
+A *backlog* is the list of pending etags in that order: first the documents that the index already has, then the new
+ones in etag order. The stored progress does not advance until all of the first kind are indexed. After a restart they
+are thus indexed again, which is harmless.
 """
 
 from __future__ import annotations
@@ -20,11 +22,14 @@ if TYPE_CHECKING:
 
 
 class Backlog(NamedTuple):
-    """What is left of the documents of a collection up to `last_etag`. Without `etags` they go in etag order."""
+    """The documents of a collection, up to `last_etag`, that remain to be indexed.
+
+    If `etags` is empty, there is no special order, and the documents are read in etag order.
+    """
 
     collection: str
     etags: memoryview
-    known_count: int  # of the first etags, whose documents the index has already
+    known_count: int  # How many of the leading etags belong to documents that the index already has.
     last_etag: int
 
     @classmethod
@@ -36,7 +41,10 @@ class Backlog(NamedTuple):
         return cls(collection, etags if known_count else memoryview(b""), known_count, last_etag)
 
     def after(self, count: int, etag: int) -> tuple[Backlog, int]:
-        """What is left when so many are fed, and the etag up to which all are. etag: that etag before them."""
+        """Return the backlog that remains after its first `count` documents are indexed, and the new progress.
+
+        The progress is the etag up to which every document is indexed. `etag` is its previous value.
+        """
         if count == len(self.etags):
             return self._replace(etags=memoryview(b""), known_count=0), self.last_etag
         left = self._replace(etags=self.etags[count:], known_count=max(0, self.known_count - count))

@@ -1,16 +1,17 @@
-"""One batch of one index: reads what is new on one snapshot of the database, feeds it and commits it.
+"""Runs one batch of one index: reads the new changes from a snapshot of the database, indexes them and commits.
 
-A batch runs in a thread and knows no event loop. Deletions go first. On one snapshot an id is either a document or a
-tombstone, so the order of deletions does not matter, and a document that came back is put after it was taken out. When
-an id is used again in another collection, its tombstone is gone, and the departures of the old collection tell of it.
-When a batch finds nothing new, only memory notes how far it looked: there is no commit and no sync.
+A batch runs in a thread, and does not use the event loop. For each collection it handles deletions first, and then
+documents. In one snapshot an id is either a document or a tombstone, so the order of the deletions does not matter, and
+a recreated document is indexed after it was removed. If a deleted id is reused in another collection, its tombstone
+disappears. The old collection then has a *departure* record for the id, which the batch reads too.
 
-While there is more to read, a batch is sealed and nobody waits for its sync: it becomes durable while the next one is
-made. Until then it does not count as done.
+A batch that finds nothing new advances the progress only in memory, without a commit or a sync. A batch that leaves
+more to read is *sealed*: it is committed without waiting for the sync, which runs while the next batch is built. It
+does not count as done until it is durable.
 
-Each commit writes the old pages again that it changes, and scattered changes touch most of them. So a batch with enough
-documents goes on while it rewrites many pages, or while it would only wait for the sync of the one before. If it
-has to end all the same, the documents that it leaves are put in a better order (`backlog.py`).
+Each commit rewrites the existing pages that it changes, and *scattered* changes touch most of the index. So a batch
+that has enough documents still continues while it rewrites many pages, or while it would only have to wait for the
+previous batch's sync. If it must end anyway, the remaining documents are sorted into page order (`backlog.py`).
 """
 
 from __future__ import annotations
@@ -42,9 +43,12 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class BatchOutcome:
-    """What a batch did. more: a limit has ended it. sealed: tells when it is durable; None: it is.
+    """The result of a batch.
 
-    values_seen: up to which change of compare-exchange values it has looked, as `Database.value_changes` counts them.
+    more: a limit ended the batch, so there is more to read.
+    sealed: the pending commit, to wait for. None if the batch is already durable.
+    values_seen: the number of the last change of compare-exchange values that the index has accounted for, as
+    `Database.value_changes` counts them.
     """
 
     progress: IndexProgress
@@ -59,7 +63,7 @@ class BatchOutcome:
 
 
 def settled(outcome: BatchOutcome) -> BatchOutcome:
-    """The outcome, once it is durable."""
+    """Block until a batch is durable, and return its outcome."""
     if outcome.sealed is not None:
         outcome.sealed.wait()
     return outcome
@@ -79,10 +83,12 @@ def run_batch(
     archived: str = ARCHIVED_RULES[0],
     backlog: Backlog | None = None,
 ) -> BatchOutcome:
-    """Run one batch. Raises what the disk or the engine raises; the index is as it was then.
+    """Run one batch. Errors of the disk or the engine propagate, and leave the index unchanged.
 
-    values_seen: as in BatchOutcome, before this batch. before: a sealed batch that `progress` and `errors` come from;
-    it is durable when this returns. archived: which documents the index holds. backlog: of the batch before.
+    values_seen: `BatchOutcome.values_seen` of the previous batch.
+    before: the pending commit of the previous batch, if that was sealed. It is durable when this function returns.
+    archived: the rule that says whether the index holds archived documents.
+    backlog: what the previous batch has left to be indexed in page order.
     """
     started_ms = clock.monotonic_ms()
     value_changes = database.value_changes
@@ -113,7 +119,7 @@ def run_batch(
 
 
 class _Batch:
-    """One batch on its way."""
+    """The state of a batch while it runs."""
 
     def __init__(
         self,
@@ -131,12 +137,12 @@ class _Batch:
         self._references = references
         self._now = now
         self._settings = settings
-        # When compare-exchange values have changed: what reads them, and the number of their last change.
+        # Set only if compare-exchange values have changed: a function that reads one, and the latest change's number.
         self.values: tuple[Callable[[str], bytes | None], int] | None = None
         self.values_seen = 0
         self.before: PendingCommit | None = None
         self.backlog: Backlog | None = None
-        self._unfinished: str | None = None  # a collection of which it has left documents
+        self._unfinished: str | None = None  # The collection in which the batch left documents unread.
         self.is_long: Callable[[], bool] = lambda: True
         self.is_late: Callable[[], bool] | None = None  # whether the batch has used up its time; None: it has no limit
         self.progress = progress
@@ -161,7 +167,8 @@ class _Batch:
             self._finish(writer)
             self._order_backlog(writer)
             if self._references is not None:
-                # First: a reference too many costs a look, one too few would leave an entry behind for good.
+                # Commit the references first. After a crash in between, a surplus reference only costs needless work,
+                # but a missing one would leave an outdated entry forever.
                 self._references.commit()
             self.committed = True
             if self.more and self._references is None:
@@ -170,11 +177,12 @@ class _Batch:
             return None
 
     def _step(self, writer: IndexWriter) -> int:
-        """How many documents the batch takes before it looks at its limits again."""
+        """Return how many documents the batch may index before it checks its limits again."""
         step: int = limits.INDEX_BATCH_DOCUMENTS_ENOUGH
         bytes_max = self._settings.changed_bytes_max
         if self._is_scattered(writer) and (bytes_max is None or 2 * writer.size_before_bytes <= bytes_max):
-            step = limits.INDEX_BATCH_DOCUMENTS_MANY  # each step walks all pages, and they fit even if each is split
+            # Each step walks all pages, so take large steps. The pages fit in memory even if every one is split.
+            step = limits.INDEX_BATCH_DOCUMENTS_MANY
         elif bytes_max is not None:
             # The id and the entry of a document cost as much as two fields.
             document_bytes = (len(writer.fields()) + 2) * limits.INDEX_FIELD_CHANGE_BYTES
@@ -182,7 +190,7 @@ class _Batch:
         return step if self.is_late is None else min(step, limits.INDEX_TIMED_STEP)
 
     def _documents_left(self) -> int:
-        """Up to the next number at which the batch may end."""
+        """Return how many documents remain until the next count at which the batch may end."""
         enough, most = self._settings.documents_enough, self._settings.documents_max
         return max(1, (enough if self.documents < enough < most else most) - self.documents)
 
@@ -202,6 +210,7 @@ class _Batch:
         return self.is_late is not None and self.is_late()
 
     def _more_pays(self, writer: IndexWriter) -> bool:
+        """Return whether it is more efficient to continue than to commit now. The module's docstring says why."""
         would_wait = self.before is not None and not self.before.done
         pays = self._is_scattered(writer) or (would_wait and self.documents < limits.INDEX_BATCH_DOCUMENTS_MANY)
         return pays and not self.is_long()
@@ -265,7 +274,10 @@ class _Batch:
         return fed
 
     def _order_backlog(self, writer: IndexWriter) -> None:
-        """Begin one if this batch has rewritten pages for few documents each, and has left many."""
+        """Start a backlog if this batch rewrote many pages per document, and left more changes than it handled.
+
+        A backlog that is still in progress is kept.
+        """
         if (old := self.backlog) is not None and self.progress.of(old.collection).document_etag < old.last_etag:
             return
         self.backlog, collection = None, self._unfinished
@@ -278,7 +290,7 @@ class _Batch:
             self.backlog = Backlog.of(writer, self._snapshot, collection, etag, bytes_max)
 
     def _departed(self, writer: IndexWriter, collection: str, since_etag: int, count: int) -> FeedResult:
-        """Take out ids that were deleted in this collection, and made again in one that the index does not read."""
+        """Remove ids that were deleted from this collection and reused in one that the index does not read."""
         result = FeedResult(since_etag)
         for etag, id, now in self._snapshot.departed_since(collection, since_etag, count=count):
             result.last_etag = etag
@@ -289,7 +301,7 @@ class _Batch:
         return result
 
     def _referring(self, writer: IndexWriter, references: References) -> None:
-        """Put documents again when what they load has changed."""
+        """Reindex the documents whose maps have loaded something that has since changed."""
 
         def room(done: int) -> int:
             left = min(self._settings.documents_max, limits.INDEX_REFED_DOCUMENTS_MAX) - done
@@ -321,7 +333,7 @@ class _Batch:
         self.progress.reduce_attempts += reduced.documents
         if reduced.documents:
             self.progress.reduce_errors += reduced.failed
-        else:  # no group was reduced: these are documents whose vectors do not fit
+        else:  # No group was reduced, so the failures are documents with invalid vectors.
             self.progress.map_errors += reduced.failed
         self._note(reduced)
         self.progress.last_indexing = self._now

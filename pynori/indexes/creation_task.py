@@ -14,7 +14,7 @@ using Raven.Client.Documents.Indexes.Spatial;
 using Raven.Client.Documents.Indexes.Vector;
 
 """
-# Of the properties in a definition's JSON: the enumerations of their values, and the classes.
+# For properties of a definition's JSON, the C# enumeration or class to which their values belong.
 _ENUMERATIONS: Final = {
     "Storage": "FieldStorage", "Indexing": "FieldIndexing", "TermVector": "FieldTermVector", "Type": "SpatialFieldType",
     "Strategy": "SpatialSearchStrategy", "Units": "SpatialUnits", "SourceEmbeddingType": "VectorEmbeddingType",
@@ -28,7 +28,7 @@ _SINGLE: Final = (
 
 
 def creation_task(definition: IndexDefinition) -> str:
-    """The source of the class."""
+    """Return the C# source of a class that deploys the definition."""
     given = definition.to_json()
     fields = [f"[{_text(name)}] = {_object('IndexFieldOptions', each)}" for name, each in given["Fields"].items()]
     assemblies = [each["AssemblyName"] for each in given["AdditionalAssemblies"] if each.get("AssemblyName")]
@@ -66,7 +66,7 @@ def _entries(texts: Mapping[str, str]) -> list[str]:
 
 
 def _listed(head: str, items: list[str]) -> list[str]:
-    """An initializer with one item a line; none without items."""
+    """Return a C# collection initializer with one item on each line, or nothing if there are no items."""
     margin = "\n" + " " * 12
     return [f"{head}{margin}{{{','.join(f'{margin}    {each}' for each in items)}{margin}}}"] if items else []
 

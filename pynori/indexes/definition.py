@@ -1,8 +1,11 @@
-"""The definition of a static index: checks what a client sends, and gives the same JSON back, always complete.
+"""The definition of a static index, which is an index that a user has written.
 
-A definition says what the index holds: maps, reduce, fields, sources, configuration, output. When one of these changes,
-the index is built anew. It also says how the index is kept: lock mode, priority, state. These change in place. The
-texts of the maps decide about their language and source. This module does not compile them.
+This module validates the JSON that a client sends, and returns it with all defaults filled in. Some parts of a
+definition determine what the index holds: maps, reduce, fields, sources, configuration and output. Changing one of
+those rebuilds the index. The lock mode, the priority and the state can change without a rebuild.
+
+The language (C# or JavaScript) and the source (documents, counters or time series) are recognized from the text of the
+maps. This module does not compile them.
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ class IndexDefinition:
     output_pattern_collection: str | None = None
     reduce_output_index: int | None = None
     deployment_mode: str = "Parallel"
-    analyzers: Mapping[str, str] = field(default_factory=dict)  # the code of registered ones that fields ask for
+    analyzers: Mapping[str, str] = field(default_factory=dict)  # The code of the custom analyzers that fields use.
     archived: str = ARCHIVED_RULES[0]
     compound_fields: tuple[tuple[str, ...], ...] = ()  # a hint for RavenDB, which is kept but changes no entry
     states_archived: bool = False  # `archived` was given, so no default replaces it
@@ -177,7 +180,10 @@ class IndexDefinition:
         return options if known is None else replace(options, analyzer=known, analyzer_code=self.analyzers[known])
 
     def with_analyzers(self, registered: Mapping[str, str]) -> IndexDefinition:
-        """This definition with the code of the analyzers that its fields name. registered: all, by name."""
+        """Return this definition with the code of the custom analyzers that it uses.
+
+        `registered` has the code of all custom analyzers, by name.
+        """
         asked = [options.analyzer for options in self.fields.values() if options.analyzer is not None]
         asked += [name for name in map(self._setting, (ANALYZER, SEARCH_ANALYZER)) if name]
         used = {name: code for name, code in registered.items() if any(is_called(name, wanted) for wanted in asked)}
@@ -219,7 +225,7 @@ class IndexDefinition:
 
         A geospatial index does, since an order by distance also includes the documents without a location.
         """
-        # Comments count here too. Stored entries depend on this search, so another one would need a rebuild.
+        # This search also matches in comments. Stored entries depend on it, so changing it would require a rebuild.
         has_places = any("createspatialfield" in text.lower() for text in self.maps)
         return has_places or self._setting(EMPTY_ENTRIES).lower() == "true"
 
@@ -228,9 +234,9 @@ class IndexDefinition:
         return next(values, "").strip()
 
     def _default_analyzer(self, options: FieldOptions) -> str | None:
-        """The analyzer that the configuration names for fields without one of their own.
+        """Return the name of a field's analyzer: its own, or else the default from the configuration.
 
-        None when it keeps whole texts in lower case, which needs no analyzer.
+        Return None for a default that keeps whole strings in lower case, since the index does that without an analyzer.
         """
         if options.analyzer is not None or not options.is_indexed or options.is_exact:
             return options.analyzer
@@ -252,7 +258,7 @@ class IndexDefinition:
         return _content(self) == _content(other)
 
     def differs_from(self, other: IndexDefinition) -> bool:
-        """Whether it would change anything to put this definition over the other one. The state does not count."""
+        """Return whether deploying this definition over `other` would change anything. The state is ignored."""
         if self.compound_fields != other.compound_fields:
             return True
         return not self.same_content(other) or (self.lock_mode, self.priority) != (other.lock_mode, other.priority)
@@ -280,7 +286,7 @@ def check_index_name(name: object) -> str:
 
 
 def _content(definition: IndexDefinition) -> tuple[Any, ...]:
-    """The parts that decide about the entries, in a form that is equal when the entries are."""
+    """Return the parts of a definition that determine its entries, normalized for comparison."""
     return (
         frozenset(_lines(text) for text in definition.maps),
         None if definition.reduce is None else _lines(definition.reduce),

@@ -40,12 +40,12 @@ BOOST = "#boost"
 LISTS_KEY = "lists"
 # Before the id of a reduce's result, the key in the index's metadata of the dynamic fields that it stores.
 STORED_PREFIX = "stored/"
-CREATED = (DynamicField, WithOptions)  # what CreateField gives
+CREATED = (DynamicField, WithOptions)  # The types that a map's CreateField call returns.
 _NESTED = (dict, list)
 _SCALARS = frozenset((str, float, bool, type(None)))
 INTEGER_MIN, INTEGER_MAX = -(2**63), 2**63 - 1
 
-# Decimals are texts, so that all their digits come back.
+# Decimals are stored as strings, so that they keep all their digits.
 encode = msgspec.json.Encoder(decimal_format="string").encode
 
 
@@ -93,7 +93,7 @@ class EntryWriter:
         self._options: dict[str, FieldOptions] = {}
         self._numbers: dict[str, int] = {}
         self._named: NamedFields | None = None
-        self._registered_count = 0  # how many of `_options` have been told to `_named`
+        self._registered_count = 0  # How many fields of `_options` have been registered with `_named`.
         self._spatial: dict[str, SpatialOptions] = {}
         self._listed: set[str] | None = None  # the names under LISTS_KEY, once they are read
         # Fast paths for fields that have been seen, and are indexed but not stored: the number of each plain field, and
@@ -113,9 +113,9 @@ class EntryWriter:
         self.vectors.placed(document_id, inputs)
 
     def put_fields(self, document_id: str, entries: Sequence[Sequence[Field]], *, keep_empty: bool = False) -> None:
-        """As put, for fields that may bring options of their own, which win over those of the definition.
+        """Replace the entries of a document, given as lists of fields that may have options of their own.
 
-        keep_empty: an entry without fields is kept, too.
+        Those options override the definition's. With `keep_empty`, an entry without fields is kept too.
         """
         inputs: list[dict[int, FieldInput]] = []
         stored: list[bytes | None] = []
@@ -161,7 +161,10 @@ class EntryWriter:
         return self._number(name, options) if options.is_indexed else None
 
     def named(self, declared: Sequence[str]) -> NamedFields:
-        """Return the table of the fields seen so far, for a native map that declares these. It is always one object."""
+        """Return the table through which a native map finds field numbers, updated with the fields seen so far.
+
+        `declared` are the fields that the map declares. Every call returns the same object.
+        """
         if self._named is None:
             self._named = NamedFields()
             for name in declared:
@@ -308,7 +311,7 @@ class EntryWriter:
 
 
 def plain_value(value: Any) -> FieldInput:
-    """A value as the index takes it: lists are flat, objects are their JSON, numbers fit."""
+    """Convert a value for the engine: flatten lists, encode objects as JSON, and make huge integers floats."""
     if value is None or isinstance(value, bool | str | float):
         return value
     if isinstance(value, int):
@@ -344,7 +347,7 @@ def _place_value(value: Any) -> Any:
 
 
 def term_text(value: bool | int | float | str | None) -> str:
-    """A term as people and clients read it: null, true, 1, 1.5, the text."""
+    """Return a term as the string that clients see, such as `null`, `true`, `1` or `1.5`."""
     if value is None:
         return "null"
     if isinstance(value, bool):

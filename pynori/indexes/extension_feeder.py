@@ -1,7 +1,12 @@
 """Feeds an index whose maps run over counters, or over the segments of time series.
 
-Each row becomes an object that the maps get in place of a document. Its entries stand under a hash of the row's id and
-name. The index's meta keeps both under that hash, so that the row is found again when something that it loads changes.
+Both are *extensions* of a document, stored as rows of their own. Each row is converted to an object, which the maps
+receive in place of a document. The row's entries are stored under a *key*, the hash of its document id and its name.
+The index's metadata maps that key back to the id and the name, so that the row can be found and reindexed when a
+document that its map loaded changes.
+
+Each instance of a database writes the segments of a time series into its own *lane*. An entry in one lane can hide the
+entry with the same timestamp in another, so a changed segment also reindexes those that it overlaps.
 """
 
 from __future__ import annotations
@@ -36,7 +41,7 @@ KINDS: Final = {"Counters": Kind.COUNTER, "TimeSeries": Kind.SEGMENT}
 
 
 class KnownRow(msgspec.Struct, array_like=True):
-    """What the meta keeps of a row. last: the latest time that a segment has had."""
+    """What the index's metadata keeps about a row. `last` is the latest timestamp that a segment has ever had."""
 
     id: str
     name: bytes
@@ -47,7 +52,7 @@ _decode_known = msgspec.msgpack.Decoder(KnownRow).decode
 
 
 class ExtensionFeeder:
-    """Finds the rows, and leaves maps and entries to the feeder that an index over documents would have."""
+    """Reads the changed rows, and passes them to an ordinary feeder that runs the maps and writes the entries."""
 
     references: References | None = None
 
@@ -62,7 +67,7 @@ class ExtensionFeeder:
         self.declared_fields = inner.declared_fields
 
     def last_etag(self, documents: DocumentSnapshot) -> int:
-        """The etag up to which it has to read each of its collections."""
+        """Return the etag of the latest counter or segment. The index must read each collection up to it."""
         return documents.extension_counts(self.kind)[2]
 
     def start(self, writer: IndexWriter) -> None:
@@ -101,10 +106,10 @@ class ExtensionFeeder:
     def forget(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
     ) -> FeedResult:
-        return FeedResult(since_etag)  # `feed` meets the deletions of rows
+        return FeedResult(since_etag)  # Deleted rows are handled by `feed`.
 
     def remove(self, writer: IndexWriter, id: str) -> None:
-        """No entry stands under the id of a document."""
+        """Do nothing, because this index stores no entries under the ids of documents."""
 
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
         return self._inner.finish(writer, documents)
@@ -143,7 +148,7 @@ class ExtensionFeeder:
 
 
 def map_input(documents: DocumentSnapshot, kind: Kind, row: StreamItem) -> dict[str, Any] | None:
-    """What the maps get for a counter or a segment; None for a segment without entries."""
+    """Return the object that the maps receive for a counter or a segment, or None for a segment without entries."""
     head = documents.head(row.id)
     id = row.id if head is None else head.id
     if kind is Kind.SEGMENT:
@@ -153,7 +158,7 @@ def map_input(documents: DocumentSnapshot, kind: Kind, row: StreamItem) -> dict[
 
 
 def for_source(maps: Maps, feeder: StaticMapFeeder | StaticReduceFeeder) -> Feeder:
-    """The feeder for what the maps run over."""
+    """Return the feeder, wrapped in an ExtensionFeeder if the maps run over counters or time series."""
     return ExtensionFeeder(maps, feeder) if maps.source in KINDS else feeder
 
 
@@ -168,7 +173,7 @@ def _key_of(place: Place) -> str:
 
 
 def _segment(documents: DocumentSnapshot, id: str, row: StreamItem) -> dict[str, Any] | None:
-    """The entries of a segment that no other lane hides; None without any."""
+    """Return the map's input for a segment, with the entries that no other lane hides. None if there are none."""
     header, name = Header.of(row.body), RowName.of(row.name)
     series = Series(documents, id, header.series)
     chunk = next(series.chunks(header.first, min(header.last, series.reach(name)), lane=name.lane), None)
@@ -194,14 +199,14 @@ def _segment(documents: DocumentSnapshot, id: str, row: StreamItem) -> dict[str,
 
 
 def _last_time(writer: IndexWriter, place: Place, row: StreamItem | None) -> int:
-    """The latest time of a segment, now or when it was indexed."""
+    """Return the later of a segment's last timestamp now and its last timestamp when it was indexed."""
     known = writer.meta(_key_of(place))
     before = 0 if known is None else _decode_known(known).last
     return before if row is None or row.deleted else max(before, Header.of(row.body).last)
 
 
 def _overlapped(writer: IndexWriter, documents: DocumentSnapshot, row: StreamItem) -> Iterator[Place]:
-    """The segments of other lanes whose entries a changed one may hide, or may have hidden."""
+    """Yield the segments of other lanes whose entries the changed segment may hide, or may have hidden before."""
     changed = RowName.of(row.name)
     series = Series(documents, row.id, changed.series)
     for tail in series.tails():

@@ -1,4 +1,8 @@
-"""Makes the feeder for a definition, and says what a definition decides about the content of its index."""
+"""Chooses and creates the feeder for an index definition. `feeding.py` explains what a feeder is.
+
+This module also extracts the *content* of a definition: the parts that determine the entries. Two definitions with the
+same content can use the same index files.
+"""
 
 from __future__ import annotations
 
@@ -22,24 +26,24 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.indexes.maps import Maps
 
-# Of a definition, what changes in place.
+# The properties of a definition that can change without a rebuild.
 IN_PLACE = ("LockMode", "Priority", "State", "DeploymentMode", "CompoundFields")
 
 
 def make_feeder(
     definition: IndexDefinition | AutoIndexDefinition, database: Database, output_permit: OutputPermit | None = None
 ) -> Feeder:
-    """Raises: CompilationError when the definition cannot be used."""
+    """Compile a definition and return its feeder. Raises CompilationError if the definition cannot be used."""
     embedder = database.options.embedder
     if isinstance(definition, AutoIndexDefinition):
         return AutoReduceFeeder(definition) if definition.is_map_reduce else AutoMapFeeder(definition, embedder)
-    # The other kinds load the compilers, which the first query of a program does not wait for.
+    # Static indexes need the compilers. Import them late, so that a program's first query does not wait for them.
     from pynori.indexes.reduce_feeder import StaticReduceFeeder
     from pynori.indexes.reducers import make_reducer
     from pynori.indexes.static_feeder import StaticMapFeeder
 
     for name in definition.fields:
-        # An analyzer that is not there is told when the definition comes, not when the first document does.
+        # Report an unknown analyzer when the definition is deployed, instead of at the first document.
         analyzer_of(name, definition.options_of(name))
     analyzer_of("*", definition.options_of("*"))  # of fields without options of their own
     runner = database.scripts
@@ -72,7 +76,10 @@ def has_output(definition: IndexDefinition | AutoIndexDefinition) -> bool:
 
 
 def check_new(definition: IndexDefinition) -> None:
-    """Refuse what only a definition may have that was stored before. Raises: InvalidArgument, CompilationError."""
+    """Apply the checks that only new definitions must pass. Definitions that are already stored are exempt.
+
+    Raises: InvalidArgument, CompilationError.
+    """
     from pynori.indexes.reducers import check_key
 
     if "//" in definition.name:
@@ -83,7 +90,7 @@ def check_new(definition: IndexDefinition) -> None:
 
 
 def content_of(definition: IndexDefinition | AutoIndexDefinition) -> dict[str, Any]:
-    """The definition without the parts that change in place. Definitions that share an environment have it equal."""
+    """Return a definition's JSON without the properties that can change without a rebuild."""
     content = {name: value for name, value in definition.to_json().items() if name not in IN_PLACE}
     if content.get(ARCHIVED) == ARCHIVED_RULES[0]:  # the entries are the same whether or not this rule is stated
         del content[ARCHIVED]

@@ -1,7 +1,10 @@
-"""Feeders turn documents into the entries of an index. This module has their interface and their shared helpers.
+"""The interface of feeders, and the helpers that they share.
 
-A feeder belongs to a definition. For each commit the worker calls `start` with the writer, then `feed` for each
-collection. A feeder that needs no interpreter walks natively. Any other gets documents one by one from `each_document`.
+A *feeder* turns documents into the entries of an index. It is made from the index's definition (`feeders.py`). For each
+commit, a batch calls `start`, then `forget` and `feed` for each collection, and finally `finish`.
+
+A *native* feeder lets the engine read the documents and index them without Python. Any other is *interpreted*: it gets
+the documents one by one from `each_document`.
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ class FeedResult:
         self.left_out += later.left_out
 
     def refuse(self, document: str, action: str, message: str) -> None:
-        """Note a document that could not be indexed."""
+        """Count a document that could not be indexed, and record its error."""
         self.failed += 1
         if len(self.errors) < limits.INDEX_ERRORS_KEPT_MAX:
             self.errors.append((document, action, message[: limits.INDEX_ERROR_SIZE_MAX]))
@@ -97,22 +100,23 @@ class Feeder(Protocol):
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
         etags: memoryview | None = None,
     ) -> FeedResult:  # fmt: skip
-        """Index the documents of a collection whose etags are above `since_etag`.
+        """Index up to `documents_max` documents of a collection whose etags are above `since_etag`.
 
-        etags: index exactly these instead, in this order. Then only `documents` of the result tells how far it came.
+        If `etags` is given, index the documents with those etags instead, in that order. The result's `last_etag` is
+        then meaningless, and its `documents` says how many of the etags were consumed.
         """
         ...
 
     def feed_ids(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
     ) -> FeedResult:
-        """Put these documents again, since something that they load has changed. Ids without a document are skipped."""
+        """Reindex these documents, because something that they load has changed. Missing ids are skipped."""
         ...
 
     def forget(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
     ) -> FeedResult:
-        """Take out the documents whose tombstones have a higher etag."""
+        """Remove the documents of a collection that were deleted after `since_etag`."""
         ...
 
     def remove(self, writer: IndexWriter, id: str) -> None:
@@ -167,7 +171,7 @@ def _scan(
 def documents_of(
     documents: DocumentSnapshot, collection: str, ids: Iterable[str], result: FeedResult
 ) -> Iterator[StoredDocument]:
-    """The documents of these ids, as far as they are in this collection."""
+    """Yield the documents with these ids that are in the collection and that the index may hold."""
     lowered = lower(collection)
     for id in ids:
         document = documents.get(id)
@@ -177,7 +181,7 @@ def documents_of(
 
 
 def collections_to_read(feeder: Feeder, documents: DocumentSnapshot) -> list[str]:
-    """The collections that the feeder reads and that exist now, spelt as the feeder spells them."""
+    """Return the collections that the feeder names. If it reads all documents, return all existing ones."""
     if feeder.collections is not None:
         return list(feeder.collections)
     return [name for name, _, _, _ in documents.collections() if lower(name) != HILO]

@@ -1,9 +1,11 @@
-"""The environments of a database's indexes on disk, each in a folder of its own.
+"""Creates, opens and removes the folders in which a database's indexes are stored.
 
-A folder's name has the index's name, a hash of what the index holds, and a number. So an index that is built anew gets
-a folder beside the old one. The environment's meta says whom it belongs to: the database's id, the index's name and
-definition. The name of a folder that is being made or removed begins with a dot. A damaged folder is renamed and kept,
-for people to look at.
+Each index has its own *environment*, a set of the storage engine's files, in a folder of its own. The folder's name
+consists of the index's name, a hash of its definition and a number, so a rebuilt index gets a new folder beside the old
+one. The environment's metadata records its *owner*: the database's id, and the index's name and definition.
+
+While a folder is being created or removed, its name begins with a dot. A damaged folder is renamed and kept for
+inspection.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ from pynori.runtime.files.folders import finish_removal, leftovers, remove_folde
 from pynori.runtime.reporting import log
 from pynori.security.keys import Key
 
-FORMAT = 5  # of what indexes hold: FORMAT.md says what has changed
+FORMAT = 5  # The version of the index format. FORMAT.md lists what each version changed.
 OWNER_KEY = "owner"
 HIDDEN = "."
 DAMAGED = ".damaged-"
@@ -33,11 +35,11 @@ NAME_SHOWN_MAX = 60
 PROBE = ".probe"
 PROBE_BYTES = 1_048_576
 REFERENCES = ".references"
-BESIDE = (REFERENCES,)  # ends of the names of environments that go with another one
+BESIDE = (REFERENCES,)  # The suffixes of auxiliary environments, which belong to the index of the same name.
 
 
 class Owner(msgspec.Struct):
-    """Whom an environment belongs to."""
+    """The database and the index to which an environment belongs."""
 
     database_id: str
     name: str
@@ -47,7 +49,7 @@ class Owner(msgspec.Struct):
 
 
 class IndexFolders:
-    """The folder for all indexes of a database; None: they are in memory. All methods block."""
+    """The folder with all indexes of a database. If `directory` is None, they are in memory. All methods block."""
 
     def __init__(self, directory: Path | None, database_id: str, key: Key | None = None) -> None:
         self._key = key
@@ -65,7 +67,7 @@ class IndexFolders:
         final = self._unused(folder_name(name, content))
         making = final.with_name(f"{HIDDEN}making-{final.name}")
         shutil.rmtree(making, ignore_errors=True)
-        # Under another name until it says whom it belongs to.
+        # Use a temporary name until the owner is written, so that a crash leaves no index without one.
         made = IndexStore.create(str(making), key=self._key)
         try:
             _write_owner(made, owner)
@@ -75,14 +77,14 @@ class IndexFolders:
         return IndexStore.open(str(final), key=self._key), final
 
     def make_beside(self, path: Path | None, suffix: str) -> IndexStore:
-        """The environment that goes with the one at `path`; it is made when there is none."""
+        """Open the auxiliary environment of the index at `path`, creating it if necessary."""
         if path is None:
             return IndexStore.create(None)
         beside = path.with_name(path.name + suffix)
         return (IndexStore.open if beside.exists() else IndexStore.create)(str(beside), key=self._key)
 
     def _unused(self, name: str) -> Path:
-        """A path that is free. The environment of an index that is being removed may still have its own."""
+        """Return an unused path. An index that is being removed may still occupy an earlier number."""
         assert self._directory is not None
         number = 0
         while (path := self._directory / f"{name}.{number}").exists():
@@ -106,7 +108,7 @@ class IndexFolders:
             raise
 
     def adopt(self, store: IndexStore, owner: Owner) -> None:
-        """Give this database an index of the one from which it was restored."""
+        """Make this database the owner of an index that belonged to the database from which it was restored."""
         _write_owner(store, msgspec.structs.replace(owner, database_id=self._database_id))
 
     def entries(self) -> Iterator[Path]:
@@ -118,14 +120,14 @@ class IndexFolders:
                 yield entry
 
     def sweep(self) -> None:
-        """Remove what was being made or removed when the server ended."""
+        """Remove the folders that were being created or removed when the process last ended."""
         for entry in leftovers(self._directory) if self._directory else ():
             if not entry.name.startswith(DAMAGED):
                 with suppress(OSError):
                     finish_removal(entry)
 
     def takes_writes(self, path: Path) -> bool:
-        """Whether the disk takes a file of some size now."""
+        """Return whether a test file of PROBE_BYTES can be written and synced in a folder."""
         probe = path / PROBE
         try:
             with probe.open("wb") as file:
@@ -160,8 +162,8 @@ def remove_indexes(directory: Path | None) -> None:
 
 
 def folder_name(name: str, content: dict[str, Any]) -> str:
-    """The name of the folder for an index and its content. Any file system takes it."""
-    # Two indexes whose names differ in case alone do not exist; two that differ in a strange character do.
+    """Return a folder name for an index and its content that is valid on any file system."""
+    # Index names are case-insensitive. Hash the full name, since two may differ only in characters replaced below.
     data = name.lower().encode() + b"\0" + msgspec.json.encode(content, order="sorted")
     shown = re.sub(r"[^A-Za-z0-9_-]+", "_", name)[:NAME_SHOWN_MAX].strip("_")
     return f"{shown or 'index'}-{blake2b(data, digest_size=8).hexdigest()}"

@@ -1,4 +1,8 @@
-"""Reduces the parts that the shards have of some groups into one index in memory."""
+"""Merges the groups of a sharded map-reduce index into one temporary index in memory, which a query then reads.
+
+Each shard has only a *part* of a group: the key, and the rows that come from its own documents (`group_parts.py`). This
+module feeds the parts of all shards to an ordinary reduce feeder, which reduces them to the final results.
+"""
 
 from __future__ import annotations
 

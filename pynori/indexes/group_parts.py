@@ -1,8 +1,12 @@
-"""The part that one shard has of each group of a map-reduce index, and the index that the parts of all shards make.
+"""Stores and reads the part that one shard has of each group of a map-reduce index.
 
-A part is a key with rows that the reduce takes. The result of a group is not enough for that: it may lack the key, an
-average cannot be reduced again, and a condition in the reduce may leave no result at all. The static index of a shard
-therefore keeps each part in its meta, beside the results. An automatic index needs nothing more than its results.
+A query reduces the parts of all shards again (`group_merge.py`). A *part* is a group's key, with rows that the reduce
+accepts as input. The shard's own result for the group would not do: it may lack the key, an average cannot be reduced
+again, and a condition in the reduce may leave no result at all. The static index of a shard therefore keeps each part
+in its metadata, beside the results. An automatic index only counts and sums, so its results serve as parts.
+
+A group that has a part but no result is *hidden*. It has no index entry by which a query could find it, so the ids of
+hidden groups are listed in the metadata too.
 """
 
 from __future__ import annotations
@@ -22,11 +26,11 @@ if TYPE_CHECKING:
 Part = tuple[bytes, list[bytes]]  # the key of a group, and rows
 
 PART_PREFIX: Final = "part/"  # before the id of a group
-# The groups without an entry are listed on pages. A page has the ids that differ only in their last digits.
+# The list of hidden groups is split into pages. A page has the ids that differ only in their last PAGE_DIGITS digits.
 HIDDEN_PREFIX: Final = "hidden/"
 HIDDEN_PAGES: Final = "hidden"
 PAGE_DIGITS: Final = 3
-GROUP_ID_SIZE: Final = 16  # characters with which the id of each of a group's results begins
+GROUP_ID_SIZE: Final = 16  # The length of a group's id, which is also the prefix of the ids of its results.
 READ_STEP: Final = 1_024  # entries
 
 _encode = msgspec.msgpack.Encoder().encode

@@ -1,4 +1,4 @@
-"""One index of a database, as the rest of the server sees it: its state, its progress, reading and waiting.
+"""One index of a database as the rest of the server sees it: its state, its progress, and how to read or wait for it.
 
 An Index belongs to the event loop. Any thread may call `read`. An index can be replaced while somebody holds it. Then
 reading and waiting go on with its successor, so that nobody fails because a definition has changed.
@@ -79,7 +79,8 @@ class WrittenSummary:
 class Index:
     """One index. `name` begins with `ReplacementOf/` while it is built beside the one that it will replace."""
 
-    is_being_filled = False  # a new copy of a shard is building it, and does so even if it is disabled
+    # True while a new copy of a shard builds the index, which then runs even if it is disabled.
+    is_being_filled = False
 
     def __init__(
         self,
@@ -117,21 +118,21 @@ class Index:
         self.is_paused = False
         self.batch_failure: str | None = None  # why the last batch failed; it is tried again
         self.was_current = False  # queries have seen it up to date since it was opened
-        self.is_idle = False  # an automatic one that nobody has asked for a while
-        self.is_superseded = False  # an automatic one that a wider one has caught up with; it is deleted soon
+        self.is_idle = False  # An automatic index that has not been queried for a while.
+        self.is_superseded = False  # An automatic index that a wider, up-to-date one covers. It is deleted soon.
         self.has_replaced = False  # it took the place of an earlier definition without being built beside it
         self.successor: Index | None = None
-        self.is_deleted = False  # without a successor
-        self.is_closed = False  # with its database
+        self.is_deleted = False  # It was deleted, and no other index took its place.
+        self.is_closed = False  # It was closed together with its database.
         self.last_query: datetime | None = None
-        self.queried_ms = clock.monotonic_ms()  # when it was last asked, or made
+        self.queried_ms = clock.monotonic_ms()  # When it was last queried, or else created.
         self.mapped_per_second = 0.0
         self.batches: deque[BatchReport] = deque(maxlen=limits.INDEX_BATCHES_SHOWN)
         self.is_rolled = False  # the cluster has been told that this node has finished its rolling deployment
         self.hurry = 0  # how many callers wait for the index, which makes its worker skip pauses
         self.retry_at_ms = 0.0
         self.wake: Callable[[], None] = _nobody
-        self.tell_broken: Callable[[], object] = _nobody  # from any thread
+        self.tell_broken: Callable[[], object] = _nobody  # Reports damage to the worker. Any thread may call it.
         self._database = database
         self._clock = clock
         self._moved = asyncio.Event()
@@ -146,7 +147,8 @@ class Index:
         # still to be found.
         self.values_seen = -1
         self.errors: list[IndexingError] = []
-        self.merge_errors: list[IndexingError] = []  # of groups that failed with the parts of all shards; not stored
+        # The errors of groups that failed when the parts of all shards were merged. They are not stored.
+        self.merge_errors: list[IndexingError] = []
         if store is not None:
             with store.read() as snapshot:
                 self.progress = IndexProgress.read(snapshot)
@@ -156,7 +158,7 @@ class Index:
 
     @property
     def name(self) -> str:
-        # Every query asks; an automatic index makes its name from its fields.
+        # The name is cached, because every query reads it and an automatic index derives it from its fields.
         definition = self.definition
         named, name = self._named
         if named is not definition:
@@ -174,12 +176,12 @@ class Index:
 
     @property
     def stores_results(self) -> bool:
-        """Whether its entries stand for no documents: they are groups, or come from counters or time series."""
+        """Whether its entries are results in themselves, not documents: groups, counters or time series segments."""
         return self.is_map_reduce or isinstance(self.feeder, ExtensionFeeder)
 
     @property
     def has_lost_output(self) -> bool:
-        """Whether a later index has taken over its output collection. It cannot go on where that one has left off."""
+        """Whether a newer index has taken over its output collection. It must then be rebuilt to write again."""
         return self.output_permit.is_revoked and has_output(self.definition)
 
     @property
@@ -193,7 +195,7 @@ class Index:
 
     @property
     def failure(self) -> str | None:
-        """Why it cannot answer queries, if that is so."""
+        """The reason why the index cannot be queried, or None if it can."""
         return self.progress.failure if self.broken is None else self.broken
 
     @property
@@ -212,7 +214,7 @@ class Index:
 
     @property
     def is_enabled(self) -> bool:
-        """Whether it follows the documents, or would if it were not paused."""
+        """Whether the index processes changes, or would if it were not paused."""
         if self.store is None:
             return False
         return self.state in ("Normal", "Idle") or (self.is_being_filled and self.failure is None)
@@ -254,14 +256,14 @@ class Index:
 
     @property
     def latest(self) -> Index:
-        """The last of its successors, or itself."""
+        """The index that currently stands in for this one: the end of its chain of successors, or itself."""
         index: Index = self
         while index.successor is not None:
             index = index.successor
         return index
 
     def read(self) -> IndexSnapshot:
-        """The index as of its last commit, to be closed soon. From any thread.
+        """Return a snapshot of the index's last commit, which the caller must close soon. Any thread may call this.
 
         Raises: OperationFailed for an index that has failed; IndexDoesNotExist when it was deleted meanwhile;
         DatabaseClosed.
@@ -318,7 +320,7 @@ class Index:
     # ------------------------------------------------------------ how far it has come
 
     def cutoffs(self) -> tuple[int, int]:
-        """The arguments of `is_stale` for all that is written now."""
+        """Return the arguments for `is_stale` that stand for everything written up to now."""
         return self._database.last_etag, self._database.value_changes
 
     def is_stale(self, cutoff_etag: int | None = None, value_changes: int | None = None) -> bool:
@@ -338,7 +340,7 @@ class Index:
 
     def _covered_etag(self, last_etag: int) -> float:
         """Return the etag up to which no document is missing, or infinity if none is."""
-        # Every query and every waiting save asks. The result holds until something is written or indexed.
+        # Every query and every waiting save needs this, so it is cached until something is written or indexed.
         progress = self.progress
         covered = self._covered
         if covered is None or covered[0] != last_etag or covered[1] is not progress:
@@ -359,14 +361,15 @@ class Index:
         ]
 
     def _misses_values(self, value_changes: int | None) -> bool:
-        """Whether a compare-exchange value may have changed that its documents have read."""
+        """Return whether a compare-exchange value that the maps have read may have changed since."""
         if self.feeder is None or not self.feeder.reads_values:
             return False
         return self.values_seen < (self._database.value_changes if value_changes is None else value_changes)
 
     def _lags(self, progress: IndexProgress) -> list[tuple[str, str, int, int]]:
-        """Return where the index is behind, as tuples of: what it lacks, the collection, its last etag, the etag
-        reached.
+        """Return where the index is behind.
+
+        Each tuple has the kind of pending work, the collection, its last etag, and the etag that the index has reached.
         """
         changed = self._database.collection_etags()
         read = self.source_etags(changed)
@@ -448,7 +451,7 @@ class Index:
             self.hurry -= 1
 
     def move(self) -> None:
-        """Tell those who wait that something has changed."""
+        """Wake everyone who waits for the index, because its progress or its state has changed."""
         self._database.owner.check()
         moved, self._moved = self._moved, asyncio.Event()
         moved.set()
@@ -465,7 +468,7 @@ class Index:
             await asyncio.get_running_loop().run_in_executor(None, _clear_errors, store)
 
     def note_merge_errors(self, messages: list[str]) -> None:
-        """List why some groups of a sharded database have no result. Each merge finds that again, so none repeats."""
+        """Record why groups of a sharded database have no result. Every merge reports them, so skip known ones."""
         known = {error.error for error in (*self.errors, *self.merge_errors)}
         now = wire_time(self._clock.now())
         new = [IndexingError(now, "", "Reduce", message) for message in messages if message not in known]
@@ -486,7 +489,7 @@ class Index:
         self.move()
 
     def retire(self, successor: Index | None) -> None:
-        """Send whoever holds this index to its successor; None: the index was deleted."""
+        """Redirect everyone who holds this index to its successor. None means that the index was deleted."""
         self.successor = successor
         self.is_deleted = successor is None
         self.move()

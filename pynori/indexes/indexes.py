@@ -1,9 +1,11 @@
-"""All indexes of one database: found by name or by need, kept in line with the record, woken by commits.
+"""Manages all indexes of one database: looks them up, creates and replaces them, and wakes them after commits.
 
-The record says which indexes there should be. `reconcile` makes it so; it runs after every change of the record,
-whoever made the change. When a definition changes, a new index is built beside the old one, which answers until the new
-one has caught up. Then they change places in one step. An automatic index replaces those that it covers in the same
-way.
+The database's *record* in the cluster's state says which indexes should exist. `reconcile` creates, updates and removes
+indexes to match it, and runs after every change of the record, whoever made that change.
+
+When a definition changes, a *replacement* is built beside the old index, which serves queries until the replacement has
+caught up. The two are then swapped in one step. Likewise, a new automatic index replaces those that it *covers*, that
+is, whose fields it includes. A *need* is the definition of the fields that one query requires (`auto.py`).
 """
 
 from __future__ import annotations
@@ -65,21 +67,22 @@ class Indexes:
         self._indexes: dict[str, Index] = {}  # by lower-case name
         self._replacements: dict[str, Index] = {}  # by the lower-case name of what they will replace
         self._workers: dict[Index, IndexWorker] = {}
-        self._turn = asyncio.Lock()  # of changes of what there is
-        self._deploying_outputs = asyncio.Lock()  # the check for circles has to see every earlier definition
-        self._tasks = Tasks()  # each of which ends by itself
+        self._turn = asyncio.Lock()  # Serializes the creation, replacement and removal of indexes.
+        self._deploying_outputs = asyncio.Lock()  # The check for cycles of outputs must see every earlier definition.
+        self._tasks = Tasks()  # Tasks that end by themselves. `close` waits for them.
         self._closing = asyncio.Event()
         self._housekeeper = Tasks()
-        self._doomed: set[Index] = set()  # on their way out
+        self._doomed: set[Index] = set()  # Indexes that are being removed.
         self._rebuilds: Counter[str] = Counter()  # of automatic indexes whose files were damaged, by lower-case name
         self._opened = wire_time(clock.now())
         self._seen_etag = -1
         self._look: asyncio.TimerHandle | None = None
-        self._rests_until_s = 0.0  # of the loop; whoever waits for an index wakes it sooner
+        # Loop time before which commits wake no worker. A caller that waits for an index does.
+        self._rests_until_s = 0.0
         self._closed = False
-        self.is_paused = False  # all indexes together, those that will be made too
+        self.is_paused = False  # Applies to all indexes, including those that are created later.
         self.watcher: Callable[[], None] | None = None  # called when an index comes, goes or changes
-        self.changes = 0  # how often that has happened, or values have changed that indexes may read
+        self.changes = 0  # Counts those events, and changes of compare-exchange values.
 
     # ------------------------------------------------------------ reading
 
@@ -91,7 +94,7 @@ class Indexes:
         return self._indexes.get(lowered)
 
     def find(self, name: str) -> Index:
-        """As get. Raises: IndexDoesNotExist, DatabaseClosed."""
+        """Return the index with this name, like `get`. Raises: IndexDoesNotExist, DatabaseClosed."""
         found = self.get(name)
         if found is None:
             self._check_open()
@@ -113,7 +116,7 @@ class Indexes:
         return [each for each in self._indexes.values() if each.is_auto]
 
     def covering(self, need: AutoIndexDefinition) -> Index | None:
-        """The automatic index that covers a need. Of several, one that no wider one has caught up with."""
+        """Return an automatic index that covers a need, or None. Prefer one that is not superseded, stale or wide."""
         found = [each for each in self.automatic() if _serves(each, need)]
         if len(found) < 2:
             return found[0] if found else None
@@ -131,7 +134,8 @@ class Indexes:
             existing = [each.definition for each in self.automatic()]
             definition = to_build(need, [each for each in existing if isinstance(each, AutoIndexDefinition)])
             definition = definition.named_among(self._record.wanted())
-            # It raises when there can be no such index. The first grouping loads modules for a tenth of a second.
+            # Validate the definition by making a feeder. Use a thread, since the first grouping imports modules for a
+            # tenth of a second.
             await asyncio.get_running_loop().run_in_executor(None, make_feeder, definition, self._database)
             self._check_room([definition.name])
             await self._record.put_automatic(definition)
@@ -140,7 +144,7 @@ class Indexes:
             made = self.get(definition.name)
             if made is not None and _same_content(made.definition, definition):
                 return made
-            # One that another query needed has taken its place, or its name.
+            # An index for another query has replaced this one, or taken its name. Try again.
         raise IndexDoesNotExist(f"There is no index with '{definition.name}' name.")
 
     def sorters(self) -> Mapping[str, str]:
@@ -179,7 +183,7 @@ class Indexes:
         before = self._record.wanted()
         raft_index = await self._record.put(definitions, source)
         await self.reconcile()
-        try:  # another node may have accepted the other half of a circle meanwhile
+        try:  # Check again, since another node may have accepted the other half of a cycle meanwhile.
             for definition, feeder in writers:
                 if (earlier := before.get(definition.name.lower())) is None or not _same_content(earlier, definition):
                     others = [writer for writer in writers if writer[0] is not definition]
@@ -190,14 +194,17 @@ class Indexes:
         return raft_index
 
     def _beside(self, definition: IndexDefinition) -> dict[str, Index]:
-        """The indexes by lower-case name, with the replacements that a definition does not replace in turn."""
+        """Return the indexes that a definition will coexist with, by lower-case name. Others' replacements count."""
         others = (index for key, index in self._replacements.items() if key != definition.name.lower())
         return self._indexes | {index.name.lower(): index for index in others}
 
     async def _take_back(
         self, definitions: list[IndexDefinition], before: Mapping[str, Definition], source: str
     ) -> None:
-        """New indexes go first, so that no step closes another circle."""
+        """Undo a deployment that turned out to close a cycle of output collections.
+
+        New indexes are deleted before old definitions are restored, so that no step closes another cycle.
+        """
         earlier = {definition.name: before.get(definition.name.lower()) for definition in definitions}
         for name in earlier:
             with contextlib.suppress(IndexDoesNotExist):  # another node may take back the same request
@@ -211,12 +218,12 @@ class Indexes:
         await self.reconcile()
 
     def _is_stored(self, definition: IndexDefinition) -> bool:
-        """Applications deploy equal definitions at each start."""
+        """Return whether an equal definition is already deployed. Applications redeploy theirs at each start."""
         found = (each.get(definition.name.lower()) for each in (self._indexes, self._replacements))
         return any(each is not None and _same_content(each.definition, definition) for each in found)
 
     def _check_size(self, definitions: list[IndexDefinition]) -> None:
-        """Raises: DiskFull when a full database would build one. Applications deploy equal ones at each start."""
+        """Raise DiskFull if the database is full and a definition would need a build. Unchanged ones are accepted."""
         if self._database.admission.size_refused:
             known = self._record.wanted()
             for each in definitions:
@@ -224,7 +231,10 @@ class Indexes:
                     self._database.admission.check_size()
 
     def _check_room(self, names: list[str]) -> None:
-        """Called before indexes are defined; a server refuses those for which it has no room."""
+        """A hook that is called before indexes are defined.
+
+        A server overrides it to refuse those it has no room for.
+        """
 
     def read(self, given: Mapping[str, Any]) -> IndexDefinition:
         """A definition as `put` understands it. Raises: InvalidArgument, CompilationError, IndexNotCreated."""
@@ -279,7 +289,10 @@ class Indexes:
         return await self._set([name], "State", "Disabled" if disabled else "Normal")
 
     async def _set(self, names: list[str], property_name: str, value: str) -> int:
-        """A replacement shares its definition in the record with the index that it will replace."""
+        """Set a property of some indexes in the record, and return the raft index.
+
+        The name of a replacement is translated, because it shares its record entry with the index that it will replace.
+        """
         defined_names = [name if (index := self.get(name)) is None else index.definition.name for name in names]
         raft_index = await self._record.set(defined_names, property_name, value)
         await self.reconcile()
@@ -299,7 +312,11 @@ class Indexes:
         self._moved(index)
 
     async def while_still(self, path: Path, call: Callable[[], object]) -> bool:
-        """Make a call in a thread while the files of an index do not change. False: no sound index has them."""
+        """Run `call` in a thread while the index at `path` is stopped and checkpointed, so that its files do not
+        change.
+
+        Return False if no healthy index has that path.
+        """
         async with self._turn:
             index = next((each for each in self.all() if each.path == path and each.broken is None), None)
             if index is None or self._closed:
@@ -342,7 +359,7 @@ class Indexes:
     async def wait_for_save(
         self, etag: int, collections: Collection[str] | None, names: Collection[str], timeout_s: float
     ) -> None:
-        """Wait until the indexes have what was saved up to an etag.
+        """Wait until the indexes have processed everything that was saved up to an etag.
 
         names: those to wait for, where there are such; when empty, all that read the collections. collections: in lower
         case; None: all. Raises TimeoutExpired, which names the indexes that are still stale.
@@ -353,7 +370,7 @@ class Indexes:
             waited = [each for each in self._indexes.values() if each.is_enabled and each.concerns(collections)]
         loop, late = asyncio.get_running_loop(), []
         end_s = loop.time() + min(timeout_s, limits.INDEX_WAIT_MS_MAX / 1_000)
-        for each in waited:  # all work at once, while one is waited for after the other
+        for each in waited:  # Hurry all of them first, so that they work in parallel while we wait for each in turn.
             each.hurry += 1
             each.wake()
         try:
@@ -377,7 +394,7 @@ class Indexes:
         async with self._turn:
             wanted = self._record.wanted()
             for definition in wanted.values():
-                self._record.settings_of(definition)  # a record of no use fails before any files are open
+                self._record.settings_of(definition)  # Fail on an invalid record before any files are open.
             await self._reconcile(await self._opener.existing(wanted))
         self._database.listen(self._committed)
         self._housekeeper.start(f"housekeeping of indexes of {self._database.name}", self._housekeeping())
@@ -407,13 +424,14 @@ class Indexes:
     # ------------------------------------------------------------ from the record to indexes
 
     def steady(self) -> asyncio.Lock:
-        """While somebody holds it, no index is being made or exchanged."""
+        """Return the lock that keeps indexes from being created or swapped while it is held."""
         return self._turn
 
     async def reconcile(self) -> None:
-        """Bring what there is into line with the record.
+        """Create, update and remove indexes so that they match the record.
 
-        It goes on if its caller is cancelled. Otherwise the next turn would meet a thread that is still making files.
+        The work continues if the caller is cancelled. Otherwise the next holder of the lock could run into a thread
+        that is still creating files.
         """
         await asyncio.shield(self._reconcile_in_turn())
 
@@ -451,7 +469,10 @@ class Indexes:
             serving.move()
 
     async def _begin(self, key: str, definition: Definition, found: list[Environment]) -> None:
-        """Open or make an index that is not open yet. found: the environments of its name."""
+        """Open or create an index that is not open yet. `found` are the environments on disk with its name.
+
+        If one of them has an earlier definition or format, it serves queries while the current one is built.
+        """
         own, old = choose_environments(definition, found)
         fresh = await (self._opener.make(definition) if own is None else self._opener.open(definition, own))
         for each in found:
@@ -510,7 +531,7 @@ class Indexes:
         self._moved(index)
 
     async def _replace(self, key: str, definition: Definition) -> None:
-        """Build an index for a changed definition: beside the old one, or in its place when that answers nothing."""
+        """Build an index for a changed definition: beside the old one, or in its place if that cannot serve queries."""
         replacement = self._replacements.get(key)
         if replacement is not None and _same_content(replacement.definition, definition):
             self._update(replacement, definition)
@@ -530,9 +551,9 @@ class Indexes:
         return not current.progress.map_attempts and not self.is_paused
 
     async def _give_way(self, key: str) -> None:
-        """End the output of the indexes of a name, and drop the one that is being built.
+        """Prepare for a new index of this name: drop its pending replacement, and revoke the right to write output.
 
-        The files of the next index must exist by now: they tell the next start that these have lost their output.
+        The new index's files must already exist. They tell the next start that the older ones have lost that right.
         """
         await self._drop_replacement(key)
         await self._indexes[key].output_permit.revoke()
@@ -545,7 +566,7 @@ class Indexes:
             await replacement.output_permit.revoke()
 
     def _covering_successor(self, index: Index, wanted: Collection[str]) -> Index | None:
-        """The index that covers a deleted automatic one. The readers of the deleted one go on with it."""
+        """Return an up-to-date index that covers a deleted automatic one, so that its readers can continue there."""
         others = (each for each in self.automatic() if each is not index and each.definition.name.lower() in wanted)
         return next((each for each in others if _covers(each, index) and not each.is_stale()), None)
 
@@ -597,26 +618,26 @@ class Indexes:
                 worker.wake()
 
     def _moved(self, index: Index) -> None:
-        """Called after each batch: an index that has caught up replaces the old one, or those that it covers."""
+        """React to a batch or a change of state. An index that has caught up replaces the old or the covered ones."""
         if self._closed:
             return
         try:
             self._follow(index)
         except DatabaseClosed:
-            return  # whoever closes it closes this next
+            return  # The database is closing, and its indexes are closed next.
         except Corrupt:
             return  # the database reports its own damage
 
     def _follow(self, index: Index) -> None:
         self._hold(index)
-        self._committed()  # it may have written documents of its own
+        self._committed()  # The batch may have written output documents, which other indexes read.
         key = index.definition.name.lower()
         if index.is_auto and index.is_damaged and self._rebuilds[key] < limits.INDEX_REBUILDS_MAX:
             self._rebuilds[key] += 1
             self._tasks.start(f"rebuilding index {index.name}", self._rebuild(index, self._rebuilds[key]))
             return
         has_failed = index.broken is not None or index.progress.failure is not None
-        # One that has failed takes the place too: that is what was asked for, and it says why.
+        # A failed replacement takes over too. It is the definition that the user asked for, and queries show its error.
         has_caught_up = self._replacements.get(key) is index and (
             has_failed or not (index.is_paused or index.is_stale())
         )
@@ -637,11 +658,14 @@ class Indexes:
                 self._housekeeper.start(f"replacing what {index.name} covers", self._replace_covered(index, covered))
 
     def _may_take_over(self, index: Index) -> bool:
-        """Whether an index that has caught up may replace others now. A shard waits for the other shards."""
+        """Return whether an index that has caught up may replace others now.
+
+        A shard overrides this to await the rest.
+        """
         return True
 
     async def _is_unused_elsewhere(self, index: Index, duration_ms: float) -> bool:
-        """Whether no other shard has had a query for an automatic index for so long."""
+        """Return whether no other shard has queried an automatic index for `duration_ms`. A shard overrides this."""
         return True
 
     @staticmethod
@@ -652,7 +676,7 @@ class Indexes:
         )
 
     async def _replace_covered(self, index: Index, covered: list[Index]) -> None:
-        """Delete automatic indexes after a while, in which clients can still name them."""
+        """Delete covered automatic indexes after a grace period, during which clients can still use their names."""
         kept_ms = index.settings.superseded_kept_ms if index.created >= self._opened else 0
         await asyncio.sleep(kept_ms / 1_000)
         self._tasks.start(f"deleting what {index.name} covers", self._delete_covered(index, covered))
@@ -683,7 +707,7 @@ class Indexes:
             self._database.tombstones.hold(_holder(index), index.tombstones_needed_from)
 
     async def _housekeeping(self) -> None:
-        """Release tombstones and delete automatic indexes that nobody asks any more, again and again."""
+        """Periodically release tombstones, mark unqueried automatic indexes as idle, and eventually delete them."""
         while True:
             await asyncio.sleep(limits.INDEX_HOUSEKEEPING_MS / 1_000)
             now_ms = self._clock.monotonic_ms()
@@ -704,9 +728,10 @@ class Indexes:
             self._tasks.start(f"opening index {index.name} again", self._reopen(index, index.path))
 
     async def _reopen(self, index: Index, path: Path) -> None:
-        """Open the files of an index anew after a failed write, once the disk takes writes again.
+        """Reopen the files of an index after a failed write, as soon as the disk accepts writes again.
 
-        Nobody knows what the disk has of that write. Until the files are open, the index answers with what it has.
+        It is unknown how much of that write reached the disk. Until the files are reopened, the index serves what it
+        has.
         """
         while not await self._opener.takes_writes(path) or not await self._renew(index, path):
             try:
@@ -717,7 +742,7 @@ class Indexes:
                 continue
 
     async def _renew(self, index: Index, path: Path) -> bool:
-        """Open the files of an index anew; False: they do not open yet."""
+        """Make one attempt to reopen the files of an index. Return False if it has to be tried again."""
         async with self._turn:
             key = index.definition.name.lower()
             owners = [each for each in (self._indexes, self._replacements) if each.get(key) is index]
@@ -744,7 +769,7 @@ class Indexes:
     # ------------------------------------------------------------ after damage
 
     async def _rebuild(self, index: Index, attempt: int) -> None:
-        """Build an automatic index anew whose files are damaged. Only the database knows that it exists."""
+        """Rebuild an automatic index whose files are damaged. No user has defined it, so no user would reset it."""
         async with self._turn:
             key = index.definition.name.lower()
             if self._closed or self._indexes.get(key) is not index:

@@ -1,7 +1,11 @@
-"""Tells apart the terms of long strings that begin alike.
+"""Distinguishes the terms of long strings that have the same beginning.
 
-The term of a string of more than 512 bytes is its beginning and a hash. The engine lists only the beginning, so several
-terms may have the same text, and that text finds none of them. The hash is in the sort key of an entry, though.
+A string of more than 512 bytes is indexed as its beginning plus a hash. When the engine lists terms, it returns only
+the beginning, called the term's *text* here. Several terms can thus have the same text, and a lookup of that text finds
+none of them.
+
+The hash is visible in an entry's sort key, though. The ascending key shows the entry's first term, and the descending
+key its last. A term that only occurs between those two (an *inner* term) shows in no key, and needs a slower search.
 """
 
 from __future__ import annotations
@@ -23,9 +27,9 @@ _COMPLEMENT: Final = bytes(range(255, -1, -1))  # turns a descending sort key in
 
 
 class LongTerm(NamedTuple):
-    """One of the terms with some text."""
+    """One of the terms that share a text, with the entries that have it."""
 
-    # It is the same in every index, and ascends as the terms do. None: the entries show no sort key with this term.
+    # Identifies the term in every index, and sorts as the terms do. None if no entry's sort key shows the term.
     key: bytes | None
     entries: Matches
 
@@ -35,7 +39,7 @@ def may_be_cut(term: object) -> TypeGuard[str]:
 
 
 def terms_with_text(snapshot: IndexSnapshot, field: int, text: str, within: Matches | None = None) -> list[LongTerm]:
-    """Return the terms with a text that some entries have, in the order of the index."""
+    """Return the distinct terms that have this text, in index order. `within` restricts the entries."""
     candidates = snapshot.prefix(field, text, within=within)
     first: list[int] = []  # the entries whose first term has the text
     last: list[int] = []
@@ -80,7 +84,7 @@ def _entries_of_each_term(snapshot: IndexSnapshot, field: int, text: str, within
 
 
 def check_keys(text: str, keys: Sequence[bytes | None]) -> None:
-    """Raise NotSupportedInSharding unless the keys that all shards have for a text show which terms are the same."""
+    """Raise NotSupportedInSharding if the shards' terms with this text cannot be matched up by their keys."""
     if None in keys and len(keys) > 1:
         raise NotSupportedInSharding(
             "a sharded database cannot tell apart strings that have the same first 512 bytes, if they occur only in "

@@ -1,7 +1,7 @@
-"""Reads the texts of an index by their tokens, without compiling them: their language, source and words.
+"""Finds the language, the source and the words of an index's maps by tokenizing them, without compiling.
 
-Any text has a result. One that is not valid is refused later, by the compiler of its language. The reader of C# is
-imported at its first use, because a database without static indexes loads no compiler.
+These functions never fail. An invalid map is rejected later, by the compiler of its language. The C# tokenizer is
+imported at first use, so that a database without static indexes loads no compiler.
 """
 
 from __future__ import annotations

@@ -1,7 +1,11 @@
-"""The maps of a static index as one function over batches of documents, in any language.
+"""Runs the maps of a static index over batches of documents, behind one interface for C# and JavaScript.
 
-A map gives a list of outputs for each document, or the reason why there are none. For an index without a reduce an
-output is the fields of an entry. For one with a reduce it is bytes in the language's own form.
+For each document, the maps return a list of outputs or an error. In an index without a reduce, an output is an *entry*:
+a list of fields to index. In an index with a reduce, it is a *row*: input for the reduce, as a binary document for C#
+and as JSON for JavaScript.
+
+A C# map is compiled to a program that the engine can often run without Python, which is called *native*. A map may load
+other documents and compare-exchange values. Those loads are reported, so that the index can track them.
 """
 
 from __future__ import annotations
@@ -59,7 +63,7 @@ if TYPE_CHECKING:
     from pynori_core.expressions import Program
 
 
-# Name spaces of assemblies whose types a map may name; nothing of them is run.
+# The namespaces of assemblies whose types a map may name. None of their code is run.
 KNOWN_ASSEMBLIES = ("System", "Microsoft", "netstandard", "mscorlib")
 
 
@@ -88,14 +92,14 @@ class Maps(Protocol):
     source: str  # "Documents", "Counters" or "TimeSeries"
     collections: tuple[str, ...] | None
     loaded_collections: frozenset[str | None]
-    loads_documents: bool  # as a shard must know it; it includes the untracked loads of scripts
+    loads_documents: bool  # Includes the untracked loads of scripts, because a shard has to check those too.
     reads_values: bool
     declared_fields: frozenset[str] | None
 
     def run(
         self, documents: Sequence[MapInput], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
     ) -> list[Mapped | PynoriError]:
-        """The entries of each document in order, or its rows for a reduce."""
+        """Return, for each document in order, its entries (or its rows, with `as_rows`) or its error."""
         ...
 
     def reads(self, collection: str, name: str) -> bool:
@@ -165,7 +169,7 @@ class LinqMaps:
         return any(_reads(each, collection) and _takes(each.name, name) for each in self.maps)
 
     def _completed(self, given: list[Field]) -> list[Field]:
-        """An entry as the index takes it. An empty list gives no term, so only a stored field keeps it."""
+        """Finish an entry: drop empty lists unless stored, fill in missing fields as null, and convert decimals."""
         entry = [one for one in given if one[1] != [] or one[0] in self._stored]
         if self._fill:
             had = {name for name, _, _ in entry}
@@ -173,7 +177,7 @@ class LinqMaps:
         return [self._exact(one) for one in entry] if self._decimals else entry
 
     def _exact(self, given: Field) -> Field:
-        """A field that the map casts to decimal, as a decimal."""
+        """Convert the value to a Decimal if the map casts this field to decimal."""
         name, value, own = given
         is_number = isinstance(value, int | float) and not isinstance(value, bool)
         return (name, Decimal(str(value)), own) if name in self._decimals and is_number else given
@@ -219,7 +223,7 @@ class ScriptMaps:
             if id.startswith(QUESTION):
                 try:
                     return attachment_text(snapshot, id)
-                except PynoriError as error:  # it fails the one document whose map has asked
+                except PynoriError as error:  # Only the document whose map asked for the attachment fails.
                     return encode({"error": str(error)})
             found = snapshot.get(id)
             return None if found is None else found.json
@@ -255,7 +259,11 @@ class ScriptMaps:
 
 
 def make_maps(definition: IndexDefinition, runner: ProgramRunner, value_of: Load, realm: str = "") -> Maps:
-    """value_of: the JSON under a key of the compare-exchange values. realm: as in Program. Raises: CompilationError."""
+    """Compile the maps of a definition. Raises: CompilationError.
+
+    value_of: returns the JSON of the compare-exchange value with a key.
+    realm: passed on to the scripts' `Program`. Callers give the database's id.
+    """
     if definition.type.startswith("JavaScript"):
         return ScriptMaps(definition, runner, value_of, realm)
     return LinqMaps(definition, value_of)
@@ -273,11 +281,11 @@ def _run_programs(
     maps: Sequence[MapDefinition], document: MapInput, snapshot: DocumentSnapshot, as_rows: bool,
     value_of: Load | None,
 ) -> Mapped | PynoriError:  # fmt: skip
-    """value_of: None: the maps read no compare-exchange values."""
+    """Run C# maps on one document. `value_of` is None if they read no compare-exchange values."""
     source = Document.from_json(document.json)
     values: dict[str, bytes] = {}
     try:
-        # Only a run tells the keys that it reads. So maps run again until they have all that they ask for.
+        # Only running a map reveals which values it reads. Fetch those and run it again, until none is missing.
         for _ in range(SCRIPT_LOAD_ROUNDS_MAX):
             mapped, references = _run_once(maps, source, document.id, snapshot, as_rows, values)
             asked = [key for key, kind in references if kind == COMPARE_EXCHANGE and key not in values]
@@ -301,7 +309,7 @@ def _run_once(
     maps: Sequence[MapDefinition], source: Document, id: str, snapshot: DocumentSnapshot, as_rows: bool,
     values: Mapping[str, bytes],
 ) -> tuple[Mapped, list[tuple[str, str | None]]]:  # fmt: skip
-    """What the maps give with these compare-exchange values, and the references that they report."""
+    """Run the maps with the values fetched so far, and return their outputs and the loads that they report."""
     mapped = Mapped()
     references: list[tuple[str, str | None]] = []
     parameters = Document.from_json(gil.joined_object(values)) if values else None
@@ -320,7 +328,7 @@ def _run_once(
 
 
 def followed(references: Iterable[tuple[str, str | None]]) -> list[str]:
-    """The ids of loaded documents whose changes an index follows, from (id, collection) as programs report them."""
+    """Return the ids of the loaded documents that the index must track, from a program's (id, collection) pairs."""
     return [id for id, collection in references if id and collection != COMPARE_EXCHANGE]
 
 
@@ -365,7 +373,7 @@ def _reads_values(each: MapDefinition) -> bool:
 
 
 def _reads_change_vector(each: MapDefinition) -> bool:
-    """Only the JSON of a document holds its change vector; the stored body does not."""
+    """Return whether a map reads the change vector. That is only in a document's JSON, not in its stored body."""
     return Literal("@change-vector") in walk(each.stages)
 
 
@@ -382,7 +390,10 @@ def _loaded_by(each: MapDefinition) -> Collection[str | None]:
 
 
 def _to_follow(named: Iterable[str | None]) -> frozenset[str | None]:
-    """A load gives the documents of the collection that it names, and those without a collection."""
+    """Return the lower-case collections to watch for loads from the named ones. None stands for any collection.
+
+    A load can also return a document without a collection, so `@empty` is added.
+    """
     found = {None if name is None or lower(name) == "@all_docs" else lower(name) for name in named}
     return frozenset(found and {*found, "@empty"})
 
@@ -400,7 +411,7 @@ def _named(maps: list[MapDefinition], given: MapInput) -> list[MapDefinition]:
 
 
 def _joined(names: Sequence[str | None]) -> tuple[str, ...] | None:
-    """Each name once, in any case; None when one of the names is None."""
+    """Return the names without case-insensitive duplicates, or None if one of them is None."""
     found: dict[str, str] = {}
     for name in names:
         if name is None:

@@ -1,7 +1,7 @@
-"""Manages the storage of a database's indexes on disk: creates, opens, reopens, closes and removes it.
+"""Creates, opens, reopens, closes and removes the storage (the *environment*) of each index of a database.
 
-What blocks runs in a thread. When the files or the definition of an index are of no use, there is an index all the
-same, and it says why it fails.
+Blocking work runs in a thread. If an index's files cannot be opened or its definition does not compile, an Index is
+still returned. It is *faulty*, and reports the reason.
 """
 
 from __future__ import annotations
@@ -49,9 +49,10 @@ class Environment(NamedTuple):
 def choose_environments(
     definition: Definition, environments: list[Environment]
 ) -> tuple[Environment | None, Environment | None]:
-    """Return the environment of an index that fits its definition, and the one that serves until that has caught up.
+    """Choose among the environments on disk that have an index's name.
 
-    Either may be None.
+    Return the one that matches the current definition, and an older one that can serve queries until the first has
+    caught up. Either may be None.
     """
     content = content_of(definition)
 
@@ -100,7 +101,7 @@ class IndexOpener:
                         self._folders.put_aside(path, error)
                 if definition is not None:
                     owner = Owner(self._database.id, definition.name, content_of(definition), "")
-                    # What was put aside is not the index's any more: its path may be given to the next one.
+                    # Forget the path of a folder that was renamed, because the next index may be given that path.
                     why = f"{type(error).__name__}: {path}/{error}"
                     environments.append(Environment(owner, why, None if is_aside else path))
                 continue
@@ -171,7 +172,7 @@ class IndexOpener:
                 definition, self._database, self._clock, created, store=store, path=path, feeder=feeder,
                 references=references, output_permit=output_permit,
             )  # fmt: skip
-        except Exception as error:  # whatever one definition does to the compiler, the other indexes open
+        except Exception as error:  # However one definition breaks the compiler, the other indexes must open.
             if references is not None:
                 references.close()
             store.close()
@@ -183,7 +184,7 @@ class IndexOpener:
         return takes
 
     async def open_again(self, index: Index, path: Path) -> Index | None:
-        """An index over the files of one that was closed; None: they do not open yet."""
+        """Reopen the files of a closed index, and return a new Index. Return None if they cannot be opened yet."""
         store = await _in_thread(functools.partial(self._open_again, path))
         if store is None:
             return None
@@ -207,7 +208,7 @@ class IndexOpener:
             await _in_thread(functools.partial(_write_errors, index.store, index.errors))
 
     async def while_checkpointed(self, index: Index, call: Callable[[], object]) -> None:
-        """Make a call in a thread after a checkpoint of an index that nobody writes. Raises: EngineError."""
+        """Checkpoint a stopped index, and then run `call` in a thread. Raises: EngineError."""
         for store in (index.store, index.references):
             if store is not None:
                 await asyncio.to_thread(store.checkpoint)
@@ -221,7 +222,7 @@ class IndexOpener:
                     await _in_thread(store.close)
                     break
                 except Busy:
-                    # A query reads it; it goes on with the successor the next time.
+                    # A query still has a snapshot open. Wait, since later reads go to the successor.
                     await asyncio.sleep(limits.INDEX_CLOSE_POLL_MS / 1_000)
                 except PynoriError as error:
                     # The index can be rebuilt, and its database must be closed all the same.

@@ -1,7 +1,8 @@
-"""Decides whether an index that an earlier release has built must be rebuilt, because its entries would now differ.
+"""Decides whether an index that an earlier release built must be rebuilt, because its entries would now differ.
 
-Such an index answers until another one has been built beside it. A rebuild costs time, so the definition decides, by
-its text: that may name an index needlessly, but must miss none. FORMAT.md lists what each format has changed.
+An outdated index keeps serving queries until its replacement has been built. A rebuild takes time, so only definitions
+that may be affected are rebuilt. That is decided by searching the definition's text: a false match costs a needless
+rebuild, but no affected index may be missed. FORMAT.md lists what each format version changed.
 """
 
 from __future__ import annotations

@@ -1,15 +1,16 @@
-"""Writes the results of a reduce as documents of a collection of their own, in step with the index.
+"""Writes the results of a map-reduce index as documents into its *output collection*.
 
-Each group is one document, `<collection>/<id of the group>`, which is deleted with the group. The documents are written
-before the index commits. So a crash between the two repeats a write, and loses none. An index that is built anew first
-removes the documents of the earlier one, and never those of users. Each instance of a database writes its own; they are
-not replicated.
+Each result is one document, `<collection>/<id of the group>`, which is deleted with its group. The documents are
+written before the index commits, so a crash between the two repeats a write but loses none. A rebuilt index first
+removes the documents of its predecessor, and never those of users. Each instance of a database writes its own output
+documents. They are not replicated.
 
-Indexes of one name write the same ids, so only the newest may write. An earlier one loses its `OutputPermit` for good
-before the next one starts, also while it still serves queries.
+Indexes with the same name write the same ids, so only the newest may write. An older one permanently loses its
+`OutputPermit` before the next one starts, even if it still serves queries.
 
-With a pattern (reference_pattern.py) there are reference documents, too. Results whose fields give the same id are
-listed in the document of that id, in `ReduceOutputs`. It is written together with them, and deleted with the last one.
+An index with a pattern (`reference_pattern.py`) also writes *reference documents*, which let users find results by a
+predictable id. The pattern computes an id from each result's fields, and the document with that id lists those results
+in `ReduceOutputs`. It is written together with them, and deleted with the last one.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from pynori.documents.database import Database
 
 T = TypeVar("T")
-REFUSALS = (EngineError, ValueError)  # of one id or document, when it is added to a batch
+REFUSALS = (EngineError, ValueError)  # What a batch raises when it rejects a single id or document.
 ID_IS_TAKEN = "another document has this id"
 
 
@@ -75,7 +76,7 @@ class OutputWriter:
         referring: str | None = None,
         permit: OutputPermit | None = None,
     ) -> None:
-        """pattern: gives the ids of reference documents. referring: their collection, when it has a name of its own."""
+        """`pattern` computes the ids of reference documents, and `referring` overrides their collection's name."""
         self._database = database
         self._permit = permit or OutputPermit()
         self._collection = collection
@@ -84,13 +85,13 @@ class OutputWriter:
         self._waiting: list[tuple[str, bytes | None]] = []
 
     def put(self, group_id: str, json: bytes | None) -> None:
-        """The result of a group; None: the group is gone."""
+        """Queue the result of a group for `write`. None deletes its document."""
         self._waiting.append((f"{self._collection}/{group_id}", json))
 
     def write(self) -> list[tuple[str, str]]:
-        """Write what waits, in batches. It is durable when this returns.
+        """Write the queued results in batches. They are durable when this returns.
 
-        Returns the ids of the documents that could not be written, each with the reason. They hold up no others.
+        Return (id, reason) for each document that could not be written. Such a document does not hold up the others.
         """
         waiting, self._waiting = self._waiting, []
         left_out: list[tuple[str, str]] = []
@@ -132,7 +133,7 @@ class OutputWriter:
     def _reference_changes(
         self, part: Iterable[tuple[str, bytes | None]], pattern: ReferencePattern
     ) -> dict[str, dict[str, bool]]:
-        """By id of a reference document: for the ids of these results, whether each belongs there."""
+        """Return the changes that these results cause, as {reference document's id: {result's id: is listed}}."""
         changes: dict[str, dict[str, bool]] = {}
         spellings: dict[str, str] = {}  # by lower-case id, since ids that differ in case name one document
         for id, json in part:
@@ -146,7 +147,7 @@ class OutputWriter:
         return changes
 
     def _change_reference(self, batch: Batch, id: str, changes: Mapping[str, bool]) -> str | None:
-        """Add results to a reference document, or take them out. Returns why that is not possible."""
+        """Add results to a reference document or remove them. Return None, or the reason why that is impossible."""
         try:
             stored = self._database.get(id)
         except DocumentConflict:
@@ -167,7 +168,7 @@ class OutputWriter:
         return None
 
     def _read(self, id: str) -> StoredDocument | None:
-        """The document of an id; None when it is missing, or in conflict, which the next write ends."""
+        """Return a document, or None if it is missing or in conflict. The next write resolves such a conflict."""
         try:
             return self._database.get(id)
         except DocumentConflict:
@@ -227,7 +228,7 @@ def _in_parts(items: list[T]) -> Iterator[list[T]]:
 
 
 def in_collection(json: bytes, collection: str) -> bytes:
-    """An object's JSON as a document of a collection."""
+    """Return the JSON of an object with metadata added that puts it into a collection."""
     body = json.rstrip()[:-1]
     metadata = b'"@metadata":{"@collection":%b}}' % msgspec.json.encode(collection)
     return body + (b"," if len(body) > 1 else b"") + metadata

@@ -1,4 +1,8 @@
-"""Which collection a new index may write its results to: none that it reads, and none with other documents."""
+"""Checks that a new map-reduce index may write its results to the output collection that it names.
+
+The index must not read that collection, directly or through the outputs of other indexes, because its results would
+then feed back into it in a cycle (a *circle*). The collection must also not hold documents that no index has written.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ from pynori.text.filters import lower
 if TYPE_CHECKING:
     from pynori.documents.database import Database
 
-LOOKED_AT_MAX = 1_024  # documents of a collection that are looked at before an index may write to it
+LOOKED_AT_MAX = 1_024  # How many documents of the output collection are inspected.
 
 
 def check_output(

@@ -1,9 +1,12 @@
-"""Chooses the rows that a shard keeps as its part of a group: one partial result, or the mapped rows.
+"""Chooses what a shard keeps as its part of a group: one partial result, or all rows that the maps produced.
 
-A reduce should take its own results as rows. An unsharded index needs that only for groups of more than
-UNDIVIDED_ROWS_MAX rows, so one that does not, such as `g.values.length`, is right there for smaller groups. The shard
-must then keep their mapped rows. To do that for every reduce would make each merge many times larger, so the shard
-tests whether the partial result can stand for the rows: alone, and beside one further row with other numbers.
+A query reduces the parts of all shards again (`group_parts.py`). A single partial result is enough for that if the
+reduce accepts its own results as input, as a reduce should. Some do not, such as one that counts with
+`g.values.length`. An unsharded index still gets those right for groups of up to UNDIVIDED_ROWS_MAX rows, because it
+reduces them in one call. To give the same results, a shard must keep all rows of such a group.
+
+Keeping all rows for every reduce would make each merge many times larger. So the shard tests whether the partial result
+can replace the rows: reducing either must give the same outcome, both alone and with one more row whose numbers differ.
 """
 
 from __future__ import annotations
@@ -18,8 +21,8 @@ if TYPE_CHECKING:
     from pynori_core.reduce import ReducedGroup, ReduceStore
 
 UNDIVIDED_ROWS_MAX: Final = 256  # the engine reduces so many rows of a group in one call
-UNTESTED_ROWS_MAX: Final = 2  # to keep so few rows costs less than the test
-GROUPS_STEP: Final = 32  # that are tested together
+UNTESTED_ROWS_MAX: Final = 2  # Keeping this few rows is cheaper than testing.
+GROUPS_STEP: Final = 32  # How many groups are tested together.
 
 
 class PartRows:
@@ -27,7 +30,8 @@ class PartRows:
 
     def __init__(self, reducer: Reducer) -> None:
         self._reducer = reducer
-        self._large_groups: set[str] = set()  # their ids, so that their rows are not read for each change
+        # Ids of groups with too many rows to keep, to avoid reading those rows again.
+        self._large_groups: set[str] = set()
 
     def of_each(self, store: ReduceStore, groups: Iterable[ReducedGroup]) -> Iterator[tuple[ReducedGroup, list[bytes]]]:
         """Yield each of some groups that were just reduced, with the rows of its part."""
@@ -46,7 +50,7 @@ class PartRows:
             yield from zip(step, parts, strict=True)
 
     def _safe_rows(self, store: ReduceStore, group: ReducedGroup) -> list[bytes]:
-        """Return the rows of a part that need no test."""
+        """Return a part that is correct without a test: the group's rows, or its result where that is sufficient."""
         if group.error is not None:
             return store.rows(group.key)
         if group.result is None:
@@ -61,7 +65,7 @@ class PartRows:
         return [group.result]
 
     def _can_replace(self, groups: Sequence[tuple[bytes, list[bytes]]]) -> list[bool]:
-        """Return for each partial result whether the reduce makes the same of it as of the rows that it was made of."""
+        """For each (partial result, rows), return whether the reduce gives the same outcome for either."""
         trials: list[list[bytes]] = []
         for result, rows in groups:
             further = self._reducer.with_other_numbers(rows[0])

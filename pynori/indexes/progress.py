@@ -1,7 +1,7 @@
-"""The progress of an index: etags by collection, counts, and the errors of single documents.
+"""The progress of an index: the etags reached in each collection, its counts, and the errors of single documents.
 
-The index's own meta holds it, and it is committed together with the entries. So an index that is opened again goes on
-behind its last commit. The thread of a batch changes a copy; readers see that of the last commit.
+The progress is stored in the index's metadata and committed together with the entries, so a reopened index continues
+after its last commit. A batch modifies a copy, and readers see the progress of the last commit.
 """
 
 from __future__ import annotations
@@ -47,7 +47,8 @@ class IndexProgress(msgspec.Struct):
     """What an index has done since it was made."""
 
     collections: dict[str, CollectionProgress] = {}  # by lower-case name
-    references: dict[str, int] = {}  # by lower-case name of a collection that is loaded from: looked at up to here
+    # For each collection that the maps load from (in lower case), the etag up to which its changes are handled.
+    references: dict[str, int] = {}
     map_attempts: int = 0
     map_errors: int = 0
     reference_attempts: int = 0
@@ -55,7 +56,7 @@ class IndexProgress(msgspec.Struct):
     reduce_errors: int = 0
     outputs_max: int = 0  # the most entries that one document gave
     last_indexing: str | None = None
-    failure: str | None = None  # why it has stopped for good
+    failure: str | None = None  # Why the index has stopped permanently.
 
     @classmethod
     def read(cls, snapshot: IndexSnapshot) -> IndexProgress:
@@ -70,7 +71,7 @@ class IndexProgress(msgspec.Struct):
         return msgspec.structs.replace(self, collections=collections, references=dict(self.references))
 
     def of(self, collection: str) -> CollectionProgress:
-        """The progress of a collection, in any case; made when it is new."""
+        """Return the progress of a collection, creating it if necessary. The name is case-insensitive."""
         return self.collections.setdefault(lower(collection), CollectionProgress())
 
     def etag_of(self, collection: str) -> int:
@@ -79,7 +80,10 @@ class IndexProgress(msgspec.Struct):
         return 0 if found is None else found.etag
 
     def fails_too_often(self, is_behind: bool) -> bool:
-        """Whether the index should stop, since too large a share of its documents fails."""
+        """Return whether the index should stop because too large a share of its documents or groups fails.
+
+        A small sample does not count while the index is still behind, or while some of its attempts have succeeded.
+        """
         for attempts, errors in ((self.map_attempts, self.map_errors), (self.reduce_attempts, self.reduce_errors)):
             if is_behind and attempts < limits.INDEX_FAILED_ATTEMPTS_MIN:
                 continue
@@ -98,10 +102,10 @@ class IndexProgress(msgspec.Struct):
 
 
 def check_shards(index_name: str, maps: Sequence[Sequence[int]], groups: Sequence[int] = (0, 0)) -> None:
-    """Fail a query if an unsharded index would have stopped. The shards, none of which is stale, stop only later.
+    """Raise OperationFailed if the shards together have so many errors that an unsharded index would have stopped.
 
-    maps: for each shard, the number of documents that it has tried and of those that have failed. groups: the same for
-    the merged groups. Raises OperationFailed.
+    A query calls this when no shard is stale, because the shards themselves stop only later. `maps` has (attempts,
+    errors) for the documents of each shard, and `groups` the same for the merged groups.
     """
     error_count = sum(errors for _, errors in maps)
     if not error_count and not groups[1]:
@@ -130,7 +134,7 @@ def write_errors(writer: IndexWriter, errors: list[IndexingError]) -> None:
 
 
 def with_errors(errors: list[IndexingError], new: Iterable[IndexingError]) -> list[IndexingError]:
-    """The errors with the new ones behind them. The oldest go beyond INDEX_ERRORS_KEPT_MAX."""
+    """Return the errors followed by the new ones, keeping only the last INDEX_ERRORS_KEPT_MAX."""
     return [*errors, *new][-limits.INDEX_ERRORS_KEPT_MAX :]
 
 

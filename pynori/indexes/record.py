@@ -1,4 +1,7 @@
-"""Reads and changes what the cluster's record says about the indexes of one database."""
+"""Reads and changes the index definitions in a database's *record*, its entry in the cluster's replicated state.
+
+Reads use this node's copy of the state. A change is a command, which returns once the cluster has committed it.
+"""
 
 from __future__ import annotations
 
@@ -39,9 +42,10 @@ class IndexRecord:
         return definitions_of(static, automatic, self.analyzers())
 
     def read(self, given: Mapping[str, Any]) -> IndexDefinition:
-        """A definition as a client sends it, with the registered analyzers that it names.
+        """Parse a definition that a client sends, and add the custom analyzers and the defaults that apply to it.
 
-        Raises InvalidArgument, CompilationError, IndexNotCreated.
+        If the index is locked, fields that its stored definition lacks are left out, so that an unchanged definition
+        still compares as equal. Raises InvalidArgument, CompilationError, IndexNotCreated.
         """
         definition = IndexDefinition.from_json(given).with_analyzers(self.analyzers())
         check_names(definition.name, definition.configuration)
@@ -101,7 +105,8 @@ class IndexRecord:
 
     async def delete(self, name: str) -> bool:
         """Delete an index of this name; returns whether one was deleted. Raises IndexNotDeleted when it is locked."""
-        # A node deletes automatic indexes by itself, also beside nodes that know only version 1. They have no lock.
+        # Version 2 of the command respects locks, which automatic indexes do not have. Use version 1 for those, because
+        # a node deletes them on its own, even in a cluster with nodes that know only that version.
         _, automatic = self._definitions.index_tables(self._database)
         _, found = await self._change("index.delete", 1 if name in automatic else 2, name=name)
         return bool(found)

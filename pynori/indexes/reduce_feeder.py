@@ -1,8 +1,11 @@
-"""Feeds an index with a reduce: maps give rows to groups, changed groups are reduced, and each result is an entry.
+"""Feeds a static map-reduce index. `feeding.py` describes the methods of a feeder.
 
-The entry of a group has the group's id in place of a document's, and stores its result. The index's own environment
-keeps the rows and the partial results. They are committed with the entries. The engine puts the entries of plain
-results itself; only the other groups pass through here.
+The maps turn each document into *rows*, and the reduce's key assigns each row to a *group*. At the end of a batch, the
+changed groups are reduced, and each result becomes an index entry. That entry has the group's id in place of a document
+id, and stores the result's JSON. The rows and partial results are kept in the index's own files, and are committed with
+the entries.
+
+If all fields of a result are plain, the engine writes its entry directly. Only the other groups pass through `_group`.
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ class StaticReduceFeeder(GroupFeeder):
         self, definition: IndexDefinition, maps: Maps, reducer: Reducer, output: OutputWriter | None = None,
         embedder: Embedder | None = None, keeps_parts: bool = False,
     ) -> None:  # fmt: skip
-        """keeps_parts: the index is that of a shard, whose groups are reduced again with those of the others."""
+        """Set `keeps_parts` for the index of a shard, whose groups are merged with others (`group_parts.py`)."""
         self.keeps_parts = keeps_parts
         self._embedder = embedder
         self._definition = definition

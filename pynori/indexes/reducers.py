@@ -1,8 +1,11 @@
-"""The reduce of an index as functions over rows, in any language.
+"""Runs the reduce of a static index, behind one interface for C# and JavaScript.
 
-A row is what a map gave, or what a reduce gave before, since a reduce takes its own results. `keys` gives the group of
-each row, `reduce` makes one row of the rows of a group, and `entries` gives the fields and the JSON of each result that
-it holds.
+A reduce works on *rows*. A row is an output of a map or an earlier output of the reduce, since a reduce accepts its own
+results as input. `keys` returns the group key of each row, and `reduce` combines the rows of a group into one row.
+`entries` converts that row into results, each with the fields to index and the JSON that a query returns.
+
+A shard keeps a *part* of each group, which is later reduced together with those of the other shards. `native_part`,
+`complete`, `try_each` and `with_other_numbers` exist for that (`part_rows.py`).
 """
 
 from __future__ import annotations
@@ -39,19 +42,20 @@ encode: Callable[[Any], bytes] = msgspec.json.Encoder(order="sorted").encode
 
 
 class Reducer(Protocol):
-    """The reduce of one index. native: the same as `reduce` without the interpreter, or None."""
+    """The reduce of one index. `native`, if not None, lets the engine do the work of `reduce` without Python."""
 
     declared_fields: frozenset[str] | None
     native: ProgramReduce | None
-    row_fields: tuple[str, ...]  # of what a native reduce gives; empty when that is not one plain result
+    row_fields: tuple[str, ...]  # The fields of a natively reduced row. Empty unless that row is one plain result.
     fans_out: bool  # a group may have several results
     native_part: ProgramReduce | None  # as `native`, but a group becomes a row that can be reduced again
-    takes_own_results: bool  # its text shows that a row of `native_part` can stand for the rows that it was made of
+    # The reduce's text proves that a row from `native_part` can replace the rows that it was reduced from.
+    takes_own_results: bool
 
     def keys(self, rows: Sequence[bytes]) -> list[bytes | PynoriError]: ...
 
     def rows(self, programs: Sequence[Program]) -> ProgramRows | None:
-        """What gives the rows of these maps with their keys without the interpreter, if anything does."""
+        """Return an object with which the engine runs these maps and computes their keys, or None if it cannot."""
         ...
 
     def reduce(self, jobs: Jobs) -> list[bytes | BaseException]: ...
@@ -241,7 +245,7 @@ def check_key(definition: IndexDefinition) -> None:
 
 
 def make_reducer(definition: IndexDefinition, maps: Maps, runner: ProgramRunner, realm: str = "") -> Reducer:
-    """Raises: CompilationError."""
+    """Compile the reduce of a definition. Raises: CompilationError."""
     if definition.type.startswith("JavaScript"):
         return ScriptReducer(definition, runner, realm)
     return LinqReducer(definition, maps)

@@ -1,7 +1,8 @@
-"""Puts documents into the index again when something that they load has changed.
+"""Reindexes ("refeeds") documents when a document or a compare-exchange value that their maps loaded has changed.
 
-One change may concern more documents than fit a batch. The rest stays due in memory, and the progress passes the change
-only when none is left. So after a restart all of them are put again.
+`references.py` records which documents have loaded what. One change may affect more documents than fit into a batch.
+The remaining ones are *due*: they wait in memory for the next batches. The stored progress passes the change only when
+none is left, so after a restart all of them are reindexed.
 """
 
 from __future__ import annotations
@@ -20,11 +21,14 @@ if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import IndexWriter
 
-IDS_STEP = 64  # changed documents whose referring ones are looked up together
+IDS_STEP = 64  # For how many changed documents the referring documents are looked up at once.
 
 
 class Refeeding:
-    """Of one batch. room: how many documents it may put next, given how many it has put; 0: the batch is full."""
+    """The reindexing that one batch does.
+
+    `room` takes the number of documents reindexed so far, and returns how many may follow, or 0 if the batch is full.
+    """
 
     def __init__(
         self, feeder: Feeder, writer: IndexWriter, documents: DocumentSnapshot, references: References,
@@ -38,7 +42,7 @@ class Refeeding:
         self.result = FeedResult(0)
 
     def by_documents(self, progress: IndexProgress, changed: dict[str, int], last_etag: int) -> None:
-        """Put the documents again whose loaded documents have changed since the last time.
+        """Reindex the documents that have loaded a document which changed since the last batch.
 
         changed: etag of the last change of each collection, by lower-case name.
         """
@@ -54,9 +58,10 @@ class Refeeding:
         self.result.more = any(reached[name] < last_etag for name in names)
 
     def by_values(self, value_of: Callable[[str], bytes | None], changes: int, seen: int) -> int:
-        """Put the documents again that have read another compare-exchange value than there is now.
+        """Reindex the documents that have read a compare-exchange value which is now different.
 
-        changes: the number of the last change of values. seen: up to which the index has looked; returns the new one.
+        Changes of these values are numbered. `changes` is the latest number, and `seen` the one up to which the index
+        is current. Return the new `seen`.
         """
         references = self._references
         if None not in references.due:
@@ -69,7 +74,7 @@ class Refeeding:
         return seen
 
     def _referring(self, name: str, since: int, last_etag: int) -> tuple[deque[str], int]:
-        """The documents that the next changes of a collection concern, and the etag of the last of these changes."""
+        """Return the ids of the documents that a collection's next changes affect, and the last change's etag."""
         items, until = _changed_items(self._documents, name, since)
         ids: dict[str, None] = {}
         for start in range(0, len(items), IDS_STEP):
@@ -80,7 +85,10 @@ class Refeeding:
         return deque(ids), last_etag if until is None else until
 
     def _put_due(self, name: str | None, since: int) -> int:
-        """Returns what is reached when all were put, else `since`."""
+        """Reindex the documents due for a collection, or for compare-exchange values if `name` is None.
+
+        Return the position reached if all of them fit into the batch, and `since` otherwise.
+        """
         ids, reached = self._references.due[name]
         while ids:
             count = min(len(ids), self._room(self.result.documents))
@@ -96,7 +104,10 @@ class Refeeding:
 def _changed_items(
     documents: DocumentSnapshot, collection: str, since: int
 ) -> tuple[list[tuple[str, int]], int | None]:
-    """(id, etag) of what was written, deleted or left a collection after an etag; where to go on, None at the end."""
+    """Return (id, etag) for the next documents written to, deleted from or moved out of a collection after `since`.
+
+    Also return the etag at which to continue, or None if the list is complete.
+    """
     count = min(limits.INDEX_BATCH_DOCUMENTS_MAX, limits.INDEX_REFED_DOCUMENTS_MAX)
     departed = [(id, etag) for etag, id, _ in documents.departed_since(collection, since, count=count)]
     until = departed[-1][1] if len(departed) == count else None

@@ -1,11 +1,12 @@
-"""Notes what documents have loaded, so that an index can put them again when that changes.
+"""Records what each document's map has loaded, so that the document can be reindexed when that changes.
 
-References have an environment of their own beside the index. Each referring document has an entry with the ids that it
-loads, so that the postings lead from a loaded id to those who load it. They are committed before the index. After a
-crash between the two, the referring documents are fed again and note the same.
+The references are kept in a small index of their own, beside the main one. Each referring document has an entry whose
+terms are the ids that it loaded, so looking up an id finds the documents that depend on it. The references are
+committed before the main index. After a crash between the two commits, the referring documents are indexed again and
+record the same references.
 
-Of a compare-exchange value the term holds its key and a hash of what it was. Whoever compares that with the values of
-now finds all that has changed, also while nobody looked.
+For a compare-exchange value, the term is a hash of the value as it was read, followed by its key. Comparing these terms
+with the current values finds every change, including those made while the index was closed.
 """
 
 from __future__ import annotations
@@ -37,16 +38,16 @@ class References:
     def __init__(self, store: IndexStore) -> None:
         self._store = store
         self._noted: dict[str, tuple[list[str], list[str]]] = {}  # ids and terms of values, by document
-        # Documents that are yet to be put again, and the etag that is reached then, by the collection that they load
-        # from. Under None: the same for compare-exchange values, with the number of a change.
+        # For each collection that maps load from: the ids still to be reindexed, and the etag reached once they are.
+        # The key None is for compare-exchange values, with the number of a change in place of the etag.
         self.due: dict[str | None, tuple[deque[str], int]] = {}
-        # Of a comparison of all values that is under way: its last term, and the number of the change that began it.
+        # While all values are being compared: the last term checked, and the number of the change that started it.
         self.values_compared: tuple[str, int] | None = None
 
     def note(self, document_id: str, loaded: Iterable[str], values: Mapping[str, bytes] = NO_VALUES) -> None:
-        """Note what a document loads now. Without anything it refers to nothing any more.
+        """Record the ids that a document has loaded, replacing its earlier references at the next `commit`.
 
-        values: the JSON of the compare-exchange values that it reads, by key.
+        `values` has the JSON of the compare-exchange values that it read, by key.
         """
         ids = [lower(each) for each in dict.fromkeys(loaded)]
         self._noted[document_id] = ids, [value_term(key, value) for key, value in values.items()]
@@ -66,13 +67,16 @@ class References:
         self._noted = {}
 
     def drop(self) -> None:
-        """Forget what was noted since the last commit, and what is due: the index's progress leads to it again."""
+        """Discard uncommitted references and pending work after a failed batch.
+
+        The stored progress finds them again.
+        """
         self.due.clear()
         self.values_compared = None
         self._noted = {}
 
     def referring(self, loaded: Sequence[str]) -> list[str]:
-        """Documents that load one of these, each once."""
+        """Return the ids of the documents that have loaded any of these ids, without duplicates."""
         with self._store.read() as snapshot:
             field = snapshot.field(FIELD)
             if field is None:
@@ -94,9 +98,11 @@ class References:
     def with_other_values(
         self, value_of: Callable[[str], bytes | None], after: str | None, count_enough: int
     ) -> tuple[list[str], str | None]:
-        """Documents for whom a compare-exchange value is not what it was when they read it, from behind a term on.
+        """Return the documents that read a compare-exchange value which has since changed, checking terms after
+        `after`.
 
-        Also returns the term at which it had enough of them; None: it has compared all.
+        The search stops at `count_enough` documents. Also return the term at which it stopped, or None if it is
+        complete.
         """
         ids: list[str] = []
         with self._store.read() as snapshot:
@@ -118,12 +124,12 @@ class References:
 
 
 def value_term(key: str, value: bytes) -> str:
-    """What stands for a compare-exchange value: a hash of its JSON, and its key, which may be cut."""
+    """Return the term for a compare-exchange value: a hash of its JSON, then its key, truncated if too long."""
     term = f"{xxh3_64_of(value):0{HASH_SIZE}x}{key.lower()}"
     return term.encode()[:TERM_SIZE_MAX].decode(errors="ignore")
 
 
 def _has_moved(term: str, value_of: Callable[[str], bytes | None]) -> bool:
-    """Whether a value is another one now. Of a key that was cut nobody knows: it counts as moved."""
+    """Return whether the value of a term has changed. A key that may be truncated always counts as changed."""
     key = term[HASH_SIZE:]
     return len(term.encode()) > TERM_SIZE_MAX - 4 or term != value_term(key, value_of(key) or ABSENT)

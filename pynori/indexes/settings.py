@@ -41,7 +41,7 @@ _CONTENT: Final = (MISSING_AS_NULL, EMPTY_ENTRIES, ANALYZER, SEARCH_ANALYZER, EX
 
 
 class WorkSettings(msgspec.Struct, frozen=True):
-    """How an index works. The database alone sets the times of automatic indexes."""
+    """The settings that control how an index is processed, as opposed to what it holds."""
 
     documents_max: int = limits.INDEX_BATCH_DOCUMENTS_MAX  # the most documents in one batch
     batch_time_ms: int | None = None  # the time after which a batch ends with what it has; None: no limit

@@ -1,6 +1,7 @@
-"""What the maps of a shard may load: only documents of the mapped document's bucket.
+"""Restricts the maps of a shard to loading documents from the same bucket as the document being mapped.
 
-Any other id is an error even if the shard happens to hold it, because a split would otherwise change the result.
+A *bucket* is a group of ids that always stay on one shard. Loading any other id is an error even if this shard happens
+to hold it, because the index's entries would otherwise change when the shard is split.
 """
 
 from __future__ import annotations
@@ -24,10 +25,13 @@ RULE: Final = "an index of a sharded database can load only documents of the sam
 
 
 class SameBucketMaps:
-    """Maps that load documents, in a shard. They have no native feed, which could not fail a single document."""
+    """Wraps maps that load documents, and fails each document whose map loads from another bucket.
+
+    The wrapper offers no native programs, because the engine's feed could not fail a single document for this.
+    """
 
     def __init__(self, maps: Maps, buckets: bytes) -> None:
-        """buckets: the bitmap of those that the shard holds."""
+        """`buckets` is a bitmap of the buckets that this shard holds."""
         self._maps = maps
         self._buckets = buckets
         self.source = maps.source
@@ -47,7 +51,7 @@ class SameBucketMaps:
                 continue
             if not isinstance(outcome, PynoriError):
                 loaded = outcome.loaded
-            elif foreign_ids:  # a script may have failed because it got null
+            elif foreign_ids:  # A script may have failed because it got null. Run it alone to see what it loads.
                 _, loaded = self._run([document], collection, snapshot, as_rows)
             else:
                 continue
@@ -90,7 +94,7 @@ def _owner(document: MapInput) -> str:
 
 
 def first_stray(owner: str, loaded: Sequence[str]) -> str | None:
-    """Return the first of some ids that is not in the bucket of a document."""
+    """Return the first loaded id that is not in the bucket of the document `owner`, or None."""
     bucket = id_bucket(owner)
     return next((id for id in loaded if id_bucket(id) != bucket), None)
 

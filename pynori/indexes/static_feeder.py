@@ -1,8 +1,8 @@
-"""Feeds a static index without a reduce by its maps.
+"""Feeds a static index without a reduce, by running its maps. `feeding.py` describes the methods of a feeder.
 
-A map runs natively when the engine can run it and can feed all of its fields. Where it stores or creates fields, the
-engine declines a document with a field that is new in this batch, or with an unusual value, and the interpreter puts
-that one.
+A map runs natively, without Python, if the engine can both run it and index all of its fields. If the map stores fields
+or creates them dynamically, the engine may *decline* a document: one with a field that this batch has not seen yet, or
+with an unusual value. Python (the *interpreter*) then indexes that document, and the engine continues after it.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 class StaticMapFeeder:
-    """Of a static index without a reduce."""
+    """The feeder of a static index without a reduce."""
 
     references: References | None = None
 
@@ -53,7 +53,7 @@ class StaticMapFeeder:
         self._native = {}
 
     def _options_of(self, name: str) -> FieldOptions:
-        """Entries that stand for no document are the results themselves, so all their fields are stored."""
+        """Return a field's options. Over counters or time series the entries are the results, so all are stored."""
         options = self._definition.options_of(name)
         return options if self._maps.source == "Documents" else replace(options, storage="Yes")
 
@@ -84,7 +84,8 @@ class StaticMapFeeder:
             result.extend(FeedResult.of(fed))
             if not fed.declined:
                 break
-            # Each change between the two costs a flush, so the interpreter takes more while the engine takes few.
+            # Each switch between the engine and Python costs a flush. While the engine keeps declining after a few
+            # documents, double the number that Python takes.
             step = min(2 * step if fed.documents < 4 * step else 1, documents_max - result.documents)
             bytes_before = writer.changed_bytes
             result.extend(self._interpret(writer, documents, collection, result.last_etag, step, rest()))

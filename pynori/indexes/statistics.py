@@ -32,7 +32,7 @@ def summary(index: Index, is_stale: bool) -> dict[str, Any]:
 
 
 def summary_json(index: Index, last_etag: int) -> msgspec.Raw:
-    """Return `summary` as JSON, which is written again only after a change. last_etag: of the database, just read."""
+    """Return `summary` as JSON, cached until it changes. `last_etag` is the database's, freshly read."""
     is_stale = index.is_stale_at(last_etag)
     status = (is_stale, index.state, index.is_replacement, index.progress.last_indexing)
     written = index.written_summary
@@ -43,7 +43,7 @@ def summary_json(index: Index, last_etag: int) -> msgspec.Raw:
 
 
 def full(index: Index, database: Database) -> dict[str, Any]:
-    """All counts of the index."""
+    """Return the complete statistics of one index."""
     done = index.progress
     definition = index.definition
     output = definition if isinstance(definition, IndexDefinition) else None
@@ -53,7 +53,7 @@ def full(index: Index, database: Database) -> dict[str, Any]:
             with index.read() as snapshot:
                 entries = snapshot.entry_count
         except PynoriError:
-            entries = 0  # one that has failed is not read any more
+            entries = 0  # A failed index cannot be read.
     reduced = index.is_map_reduce
     return {
         **summary(index, index.is_stale()),

@@ -1,4 +1,9 @@
-"""The definitions in a database's record: checks those of a record from outside, and reads the cluster's own."""
+"""Converts between index definitions and the tables that hold them in a database's record.
+
+The record has a table of static definitions (`Indexes`) and one of automatic ones (`AutoIndexes`), as JSON by name.
+Tables that come from a client are validated strictly. Stored tables are read leniently, so that one unreadable
+definition makes only its own index faulty.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +29,10 @@ class UnreadableDefinition(IndexDefinition):
 
 
 def with_stated_rule(stored: Mapping[str, Any], settings: Mapping[str, str | None]) -> Mapping[str, Any]:
-    """Return a stored definition with its rule for archived documents, if a deployment would apply another default."""
+    """Return a stored definition with its rule for archived documents made explicit, if a default is configured.
+
+    Otherwise, deploying the definition again would apply that default and could change the rule.
+    """
     has_default = any(
         archived_rule_in(each, ARCHIVED_DEFAULT) for each in (stored.get("Configuration") or {}, settings)
     )
@@ -32,9 +40,10 @@ def with_stated_rule(stored: Mapping[str, Any], settings: Mapping[str, str | Non
 
 
 def checked_tables(record: Mapping[str, Any]) -> dict[str, Any]:
-    """`Indexes`, `AutoIndexes` and `IndexesHistory` of a record that a client gives, complete and in one form.
+    """Validate and normalize the index tables of a record that a client sends.
 
-    Automatic indexes are left out: queries make them anew. Raises: InvalidArgument, CompilationError.
+    Automatic indexes and the history are emptied. Queries recreate the former. Raises: InvalidArgument,
+    CompilationError.
     """
     given = record.get("Indexes") or {}
     if not isinstance(given, Mapping) or not all(isinstance(each, Mapping) for each in given.values()):
@@ -50,7 +59,7 @@ def checked_tables(record: Mapping[str, Any]) -> dict[str, Any]:
 def definitions_of(
     static: Mapping[str, Any], automatic: Mapping[str, Any], analyzers: Mapping[str, str]
 ) -> dict[str, Definition]:
-    """The definitions of a record by lower-case name. analyzers: the code of registered ones by name."""
+    """Parse a record's tables into definitions by lower-case name. `analyzers` has custom analyzers' code."""
     found: dict[str, Definition] = {}
     for table in (static, automatic):
         for name, stored in table.items():
@@ -67,7 +76,7 @@ def definitions_of(
 
 
 def definition_json(definition: Definition) -> bytes:
-    """Return a definition with its analyzers, for another node."""
+    """Serialize a definition with its analyzers, to send it to another node."""
     table = {definition.name: definition.to_json()}
     if isinstance(definition, IndexDefinition):
         return msgspec.json.encode((table, {}, dict(definition.analyzers)))

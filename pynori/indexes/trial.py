@@ -1,6 +1,6 @@
-"""Runs the maps and the reduce of a definition on some documents, and returns each step. Nothing is stored.
+"""A dry run of an index definition, which shows what its maps and its reduce make of some documents.
 
-The rows of a trial go through the same code as those of an index, in an environment in memory.
+Nothing is stored. The rows go through the same code as those of a real index, in a temporary index in memory.
 """
 
 from __future__ import annotations
@@ -35,13 +35,15 @@ if TYPE_CHECKING:
 SHOWN_MAX = 100  # of entries, groups and errors
 GROUP_ROWS_SHOWN_MAX = 20
 _PART_DOCUMENTS = 256
-_DOCUMENT_ROWS_MAX = 10_000  # counters or segments of one document
-_ROWS_SIZE_BYTES_MAX = 16 * 1024 * 1024  # reading ends there
+_DOCUMENT_ROWS_MAX = 10_000  # How many counters or segments of one document are read.
+_ROWS_SIZE_BYTES_MAX = 16 * 1024 * 1024  # The trial stops reading when it has collected this much.
 _encode = msgspec.json.Encoder(enc_hook=str).encode  # points, shapes and other marked values are shown as strings
 
 
 @dataclass(slots=True)
 class _Trial:
+    """The entries, groups and errors that a trial has collected so far."""
+
     maps: Maps
     reducer: Reducer | None
     is_script: bool
@@ -74,6 +76,7 @@ class _Trial:
                 yield key, row
 
     def take(self, id: str, mapped: Mapped, keys: set[bytes] | None) -> None:
+        """Collect a document's entries and rows. If `keys` is not None, start only the groups with those keys."""
         for entry in mapped.entries[: SHOWN_MAX - len(self.entries)]:
             fields = _encode({name: value for name, value, _ in entry})
             self.entries.append({"Document": id, "Fields": msgspec.Raw(fields)})
@@ -88,7 +91,7 @@ class _Trial:
 
 
 def try_definition(definition: IndexDefinition, database: Database, documents_max: int, id: str = "") -> dict[str, Any]:
-    """The entries of the first documents of each collection, or their groups with rows and results. Blocks.
+    """Return the entries of the first documents of each collection, or their groups with rows and results. Blocks.
 
     Over counters or time series, each counter or segment counts as a document.
     id: only the entries of this document, or only the groups to which it contributes.
@@ -121,7 +124,7 @@ def try_definition(definition: IndexDefinition, database: Database, documents_ma
 
 
 def _take_one(trial: _Trial, snapshot: DocumentSnapshot, collections: list[str], id: str) -> set[bytes]:
-    """Returns the keys of the document's groups."""
+    """Map the document with this id, and return the keys of its groups. Raise InvalidArgument if it is missing."""
     for collection in collections:
         if found := list(_inputs_of(trial.maps, snapshot, collection, id)):
             trial.documents += len(found)

@@ -1,7 +1,8 @@
-"""Gathers the vectors of one commit of an index, and writes them at its end.
+"""Collects the vectors of one index commit, and writes them at its end.
 
-In its entry a field with vectors has one term: the hash of its value. The vectors are written when the entries have
-their ids. Texts go to the embedder together then, and only those whose hash has changed.
+The entry itself gets a single term for a vector field: the hash of the field's value. The vectors are stored
+separately, and can be written only once the entries have their ids. Strings that need an embedding are then sent to the
+model together, and only if their hash has changed.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 
 class _Value(NamedTuple):
-    """What one entry has in one field."""
+    """The vectors, or the strings to be embedded, that one entry has in one field."""
 
     name: str
     number: int
@@ -37,7 +38,10 @@ class _Value(NamedTuple):
 
 
 class VectorWriter:
-    """The caller calls `add` while it makes the entries of a document, `placed` when it has put them, then `finish`."""
+    """Writes the vector fields of one commit.
+
+    Call `add` while building a document's entries, `placed` after writing them, and `finish` before the commit.
+    """
 
     def __init__(self, writer: IndexWriter, embedder: Embedder | None) -> None:
         self._writer = writer
@@ -47,7 +51,10 @@ class VectorWriter:
         self._waiting: dict[str, list[list[_Value]]] = {}  # by document, for each of its entries
 
     def add(self, name: str, value: Any, options: VectorFieldOptions | None, taken: dict[int, FieldInput]) -> None:
-        """Give an entry the term of a value. Without options, strings are texts. Raises: ValueError."""
+        """Remember a field's value, and put its hash into `taken`, the entry's values by field number.
+
+        If the field has no options, strings are embedded and anything else is read as floats. Raises: ValueError.
+        """
         given = list(items_of(value))
         if not given:
             return
@@ -70,7 +77,7 @@ class VectorWriter:
             self._waiting.pop(document_id, None)
 
     def finish(self, result: FeedResult, action: str) -> FeedResult:
-        """Write what waits. A document whose vector does not fit leaves the index, and `result` says why.
+        """Write the collected vectors. A document with an invalid vector is removed, and its error added to `result`.
 
         Raises: OperationFailed when texts cannot be embedded now.
         """
@@ -102,14 +109,14 @@ class VectorWriter:
                 yield added[term]
 
     def _changed(self, document_id: str, entries: list[list[_Value]]) -> Iterator[tuple[int, _Value]]:
-        # A document that was deleted again has no entries.
+        # Not strict, because a document that was deleted later in this commit has no entries.
         for entry, values in zip(self._writer.entries_of(document_id), entries, strict=False):
             for value in values:
                 if value.name not in self._lists or not self._lists[value.name].holds(entry, value.term):
                     yield entry, value
 
     def _drop_replaced_fields(self, new: list[_Value]) -> None:
-        """A field that keeps none of its vectors begins anew, so its dimensions and its model may change."""
+        """Drop each field whose vectors are all being replaced, so that its dimensions and its model may change."""
         for (name, number), count in Counter((each.name, each.number) for each in new).items():
             if name in self._lists and count == count_with_field(self._writer, number):
                 self._lists.pop(name).drop()

@@ -1,12 +1,14 @@
-"""Keeps one index up to date: sleeps until the database has something new, then runs batches until all is read.
+"""The worker that keeps one index up to date, and the threads on which all workers run their batches.
 
-All databases share a small pool of threads for batches, with a lower priority than the threads that serve. After a
-commit that nobody has waited for, the next one comes a little later. So a steady stream of writes costs some syncs of
-the index a second, not one for each write. While a heavy stream lasts, commits are further apart still, since each
-rewrites most of the pages that the next one will, and batches take turns where they would occupy all processors.
+A worker sleeps until the database has changes, and then runs batches (`batch.py`) until the index has caught up. All
+databases share a small pool of threads, with a lower priority than the threads that serve requests.
 
-A batch that fails is tried again later; when the engine no longer writes to the files, they are opened anew first. An
-index stops, and says why, when too many of its documents fail or its files are damaged.
+Unless somebody waits for the index, the worker pauses between commits. A steady stream of writes thus costs a few syncs
+a second, not one for each write. During a heavy stream the pauses are longer still, because each commit rewrites mostly
+the same pages as the next, and batches take turns if they would occupy all processors.
+
+A failed batch is retried later. If the engine has stopped writing to the files, they are reopened first. An index
+stops, and reports why, when too many of its documents fail or its files are damaged.
 """
 
 from __future__ import annotations
@@ -128,10 +130,10 @@ class IndexWorker:
         reopen: Callable[[Index], None],
     ) -> None:  # fmt: skip
         self._index = index
-        self._reopen = reopen  # is called when the store takes no more writes, and stops this worker
+        self._reopen = reopen  # Called when the store accepts no more writes. It stops this worker.
         self._database = database
         self._threads = threads
-        self._job = Job(f"indexes/{database.id}")  # of batches with scripts; other batches are short
+        self._job = Job(f"indexes/{database.id}")  # Makes batches with scripts cancellable. Others are short.
         self._clock = clock
         self._moved_on = moved  # called after each batch
         self._woken = asyncio.Event()
@@ -188,7 +190,7 @@ class IndexWorker:
         try:
             return self._index.has_work()
         except DatabaseClosed:
-            return False  # whoever closes it ends this worker next
+            return False  # The database is closing, and this worker is stopped next.
         except Corrupt:
             return False  # the database reports its own damage, and is opened again after a lost page
 
@@ -203,7 +205,7 @@ class IndexWorker:
                 return
             try:
                 async with asyncio.timeout(left_ms / 1_000):
-                    await self._woken.wait()  # somebody may wait now
+                    await self._woken.wait()  # A caller may have started to wait for the index.
                     self._woken.clear()
                     if not index.hurry:
                         await asyncio.sleep(left_ms / 1_000)
@@ -229,7 +231,7 @@ class IndexWorker:
         return self._clock.monotonic_ms() >= self._last_commit_ms + intervals * limits.INDEX_BATCH_INTERVAL_LOW_MS
 
     async def _keep_rate(self) -> None:
-        """Wait until the database's limit on background I/O has paid for what the index has written."""
+        """Charge the index's writes to the database's limit on background I/O, and wait while that is exceeded."""
         background, store = background_of(self._database.id), self._index.store
         if not background.bytes_per_s or store is None:
             self._written_bytes = None
@@ -329,7 +331,7 @@ class IndexWorker:
     async def _failed(self, error: Exception) -> bool:
         """Record the failure of a batch, and return whether to try again, after a pause."""
         index = self._index
-        # What was sealed may be lost. If it is not, its documents are fed again, which changes nothing.
+        # The batch that was not yet durable may be lost. If it is not, indexing its documents again is harmless.
         self._sealed = self._backlog = None
         if self._stopping:
             return False
@@ -361,6 +363,7 @@ class IndexWorker:
         self._is_broken()
 
     def _is_broken(self) -> None:
+        """Notify waiters and the owner of the indexes that this index has stopped."""
         self._index.move()
         self._moved_on(self._index)
 
