@@ -1,10 +1,11 @@
-"""Decides whether a write may go to the writer of a database now, has to wait, or is refused, and hands it over.
+"""Decides whether a write may go to a database's writer now, has to wait, or is refused, and then submits it.
 
-A write is refused while the disk is full, the database is at its size limit or its files would not keep the write. It
-waits while one of its documents is locked or its validation takes long, and it goes to the other shards if they hold
-some of its documents. A write that waits may be overtaken by later ones.
+A write is refused while the disk is full, the database is at its size limit, or its files would not keep the write. It
+waits while one of its documents is locked, or while a slow schema validation runs. It is passed to the other shards if
+they hold some of its documents. Later writes may overtake one that waits.
 
-A write `is_accepted` if the cluster or another instance has stored it already. The size limit does not apply to it.
+A write is *accepted* (`is_accepted`) if the cluster or another instance has already stored it. Refusing it here would
+not undo it, so the database's size limit does not apply to it.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class AdmittingDatabase(Protocol):
 
 
 class WriteAdmission:
-    """The way to the writer of one database. Belongs to its event loop, but any thread may call `check_writable`."""
+    """The gate to one database's writer. Belongs to its event loop, but any thread may call `check_writable`."""
 
     def __init__(self, database: AdmittingDatabase, writer: DocumentWriter, dispatcher: Dispatcher) -> None:
         self._database = database
@@ -53,7 +54,7 @@ class WriteAdmission:
         self._writes_refused: str | None = None
         self._schemas: Schemas | None = None
         self._schema_child = SchemaChild()
-        self._waiting_batches: set[asyncio.Task[Any]] = set()  # of batches that wait for the validator or a lock
+        self._waiting_batches: set[asyncio.Task[Any]] = set()  # Tasks of batches that await validation or a lock.
         self._is_closing = False
 
     def begin_closing(self) -> None:
@@ -92,7 +93,7 @@ class WriteAdmission:
         self._tell_refusal()
 
     def refuse_writes(self, reason: str) -> None:
-        """Raise DiskFull for every later write, deletes too: the files would not keep it. Reads go on."""
+        """Make every later write raise DiskFull, even a delete, because the files would not keep it. Reads continue."""
         self.growth_refused = self._writes_refused = reason
 
     def accept_writes(self) -> None:
@@ -110,6 +111,7 @@ class WriteAdmission:
             raise DiskFull(self._size_refused)
 
     def _tell_refusal(self) -> None:
+        """Give the writer the current reason to refuse writes that grow the database, or None."""
         self._writer.growth_refused = self._growth_refused or self._size_refused
 
     @contextmanager
@@ -144,7 +146,7 @@ class WriteAdmission:
             await self._schemas.validate_in_background(batch)
 
     def admits_native_patches(self, batch: Batch) -> bool:
-        """Return whether the patches of a batch should go to the writer, instead of being prepared first.
+        """Return whether the writer should apply the patches of a batch itself, instead of `prepare.py`.
 
         Without room the writer would refuse even a patch that changes nothing, and under a schema it declines any.
         """
@@ -181,7 +183,10 @@ class WriteAdmission:
             return self.submit(batch, is_accepted=True, skips_validation=False)
 
     def submit_here(self, batch: Batch, is_accepted: bool, timestamp: int) -> asyncio.Future[list[CommandResult]]:
-        """Hand a validated batch to the writer, past the locks and the fence of a shard."""
+        """Submit a validated batch directly to the writer, bypassing locks and a shard's fence.
+
+        A shard raises its *fence* to hold back requests while it is being resharded.
+        """
         self.check_writable()
         future: asyncio.Future[list[CommandResult]] = self._loop.create_future()
         try:
@@ -225,7 +230,7 @@ class WriteAdmission:
         task.add_done_callback(self._waiting_batches.discard)
         return task
 
-    # ---- batches of one command, whose futures get its result instead of a list
+    # ---- batches of a single command, whose futures get one result instead of a list
 
     def submit_single(self, batch: Batch) -> asyncio.Future[CommandResult]:
         """Write one put or delete as soon as nothing holds it back. Raises the engine's errors."""

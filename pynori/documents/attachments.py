@@ -1,7 +1,7 @@
-"""Attachments: named files under a document. This module reads their rows and makes their commands.
+"""Attachments are named files that belong to a document. This module reads their rows and builds their commands.
 
-A row names its content by hash and size; `contents.py` keeps the bytes. The engine's writer runs the commands
-(`writer/attachments.pyx`). EXTENSIONS.md has the formats.
+An attachment's row has its name and content type, and refers to its *content* by hash and size. `contents.py` stores
+the bytes. The commands are run by the engine's writer (`writer/attachments.pyx`). EXTENSIONS.md has the formats.
 """
 
 from __future__ import annotations
@@ -22,8 +22,9 @@ from pynori.errors import LimitExceeded
 from pynori.limits import NAME_SIZE_BYTES_MAX
 from pynori.text.filters import lower
 
-_HEADER = struct.Struct("<32sQH")  # of a row: digest, size of the content, size of the name
-_ORDER = struct.Struct("<B?IIII")  # of a command: action, whether it expects a vector, the sizes of four texts
+_HEADER = struct.Struct("<32sQH")  # Begins a row: the digest, the content's size and the name's size.
+# Begins a command: the action, whether a change vector is expected, and the sizes of the four strings that follow.
+_ORDER = struct.Struct("<B?IIII")
 
 
 class _Action(IntEnum):
@@ -45,14 +46,14 @@ class Attachment(NamedTuple):
 
     @classmethod
     def of(cls, body: bytes, change_vector: str) -> Attachment:
-        """body: of its row."""
+        """Parse the body of an attachment's row."""
         digest, size_bytes, name_size = _HEADER.unpack_from(body)
         texts = body[_HEADER.size :]
         return cls(texts[:name_size].decode(), texts[name_size:].decode(), Content(digest, size_bytes), change_vector)
 
     @classmethod
     def written(cls, result: CommandResult) -> Attachment:
-        """The attachment that a put or a copy has made."""
+        """Return the attachment that a put or a copy has created, from that command's result."""
         change_vector, _, body = result.payload.partition(b"\0")
         return cls.of(body, change_vector.decode("ascii"))
 
@@ -97,7 +98,7 @@ _decode_revision = msgspec.json.Decoder(_Revision).decode
 
 
 def listed_attachments(json: bytes, change_vector: str) -> list[Attachment]:
-    """The attachments in the metadata of a revision, which has no rows for them."""
+    """Return the attachments that the metadata in some JSON lists. A revision has only this list, and no rows."""
     return [listed.as_attachment(change_vector) for listed in _decode_revision(json).metadata.attachments]
 
 
@@ -120,7 +121,10 @@ def _is_same_name(left: str, right: str) -> bool:
 
 
 def check_texts(id: str, name: str, content_type: str) -> None:
-    """Refuse a wrong put before its content is read. Raises: InvalidArgument, LimitExceeded."""
+    """Validate the name and content type of a put before its content is read.
+
+    Raises: InvalidArgument, LimitExceeded.
+    """
     checked_name(name, "an attachment", id)
     if len(content_type.encode()) > NAME_SIZE_BYTES_MAX:
         limit = f"NAME_SIZE_BYTES_MAX ({NAME_SIZE_BYTES_MAX})"
@@ -142,7 +146,10 @@ def delete_attachment(id: str, name: str, expected: str | None = None) -> Extens
 def copy_attachment(
     source_id: str, source_name: str, id: str, name: str, expected: str | None = None, if_there: bool = False
 ) -> ExtensionCommand:
-    """The copy must not exist yet. expected: of the source. if_there: a missing source is no error."""
+    """Return the command that copies an attachment. The target must not exist yet.
+
+    `expected` is the change vector that the source must have. With `if_there`, a missing source is not an error.
+    """
     source = checked_name(source_name, "an attachment", source_id)
     return _command(_Action.COPY_IF_THERE if if_there else _Action.COPY, id, name, expected, source_id.encode(), source)
 

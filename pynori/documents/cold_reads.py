@@ -1,11 +1,12 @@
-"""Keeps reads that wait for the disk off the event loop, once a database is known to be larger than its memory.
+"""Moves reads that would wait for the disk (*cold* reads) off the event loop, once they have become frequent.
 
-A read on the loop cannot tell beforehand that it will wait. So the first ones do, and whoever notices calls
-`note_wait`. When such waits add up, a load or a patch has its documents fetched by threads (`bulk/fetching.pyx`) first,
-unless they are known to be in memory. That ends after a period in which the fetches have hardly needed the disk.
+A read on the loop cannot know in advance that it will wait. So the first cold reads do block the loop, and the code
+that notices calls `note_wait`. When these waits add up, `are_likely` is set. A load or a patch then has threads fetch
+its documents first (`bulk/fetching.pyx`), unless they are known to be in memory. This mode ends after a period in which
+the fetches have hardly needed the disk.
 
-Reads are slower meanwhile, even those that find their pages in memory. So the period is short at first, which lets a
-burst of misses pass quickly. It doubles each time that the loop has to wait again soon after reads have returned to it.
+In this mode all reads are slower, even those that find their pages in memory. So the period is short at first, which
+lets a burst of misses pass quickly. It doubles each time that the loop has to wait again soon after the mode has ended.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _FIRST_PERIOD_MS = 50  # The period grows up to COLD_READS_MS.
 
 
 class ColdReads:
-    """Of one database. Belongs to its event loop."""
+    """Tracks the disk waits of one database, and prefetches documents when needed. Belongs to its event loop."""
 
     __slots__ = (
         "_counting_since",
@@ -45,14 +46,14 @@ class ColdReads:
         self._loop = asyncio.get_running_loop()
         self._fetcher: Fetcher | None = None
         self._is_closed = False
-        self._waited_ms = 0.0  # on the loop, from `_counting_since` on
+        self._waited_ms = 0.0  # How long the loop has waited since `_counting_since`.
         self._counting_since = -math.inf  # in seconds of the loop's clock
         self._period_ms = _FIRST_PERIOD_MS  # between two reviews
         self._ended_at = -math.inf  # when reads last returned to the loop, in seconds of its clock
         self.are_likely = False
 
     def note_wait(self, duration_ms: float) -> None:
-        """A read on the loop has waited for the disk."""
+        """Record that a read on the loop has waited for the disk, and start prefetching if such waits add up."""
         if self._is_closed or self.are_likely:
             return
         now = self._loop.time()
@@ -79,6 +80,7 @@ class ColdReads:
         self._review()
 
     def _review(self) -> None:
+        """Continue prefetching for another period if the fetches have waited enough, and otherwise stop it."""
         fetcher = self._fetcher
         self.are_likely = fetcher is not None and fetcher.waited_ms >= COLD_WAITS_MS_MIN
         if fetcher is not None and self.are_likely:
@@ -89,13 +91,13 @@ class ColdReads:
 
     @with_our_errors
     def fetch(self, ids: list[str], includes: list[str]) -> asyncio.Future[None] | None:
-        """What to wait for before these documents are read on the loop; None: they can be read now."""
+        """Start to prefetch documents and their includes. Return a future to await, or None if they can be read now."""
         fetcher = self._fetcher
         if fetcher is None or (not includes and fetcher.are_resident(ids)):
             return None
         future: asyncio.Future[None] = self._loop.create_future()
         if fetcher.begin(ids, includes, future):
-            self._loop.call_soon(fetcher.start)  # with those of the other requests of this turn
+            self._loop.call_soon(fetcher.start)  # Start together with the other requests of this loop iteration.
         return future
 
     async def close(self) -> None:

@@ -1,8 +1,11 @@
-"""The contents of attachments: stored once under their hash, in chunks, and dropped when nothing names them.
+"""Stores the contents of attachments: each once under its hash, in chunks, until nothing refers to it any more.
 
-The writer counts the attachments and revisions that name a content (`writer/contents.pyx`). A large content is stored
-in transactions of its own, before the one that names it. So it is unused for a while, and whoever stores or reads a
-content over several commits holds it. The sweeper drops what is neither used nor held, also after a crash.
+The writer counts the attachments and revisions that refer to each content (`writer/contents.pyx`). A content without
+references is *unused*, and a background *sweeper* deletes it, also after a crash.
+
+A large content is stored in transactions of its own, before the one that refers to it, so it is unused for a while.
+Code that stores or reads a content across several commits therefore *holds* it, which keeps the sweeper from deleting
+it.
 """
 
 from __future__ import annotations
@@ -27,14 +30,15 @@ from pynori.runtime.scheduling.tasks import Tasks
 
 CHUNK_SIZE_BYTES = 511 * 1024  # part of the format: with its row, a chunk fills 512 KB of pages
 HASH_SIZE_BYTES = 32
-# Ids of the notes that the writer keeps: references by hash, hashes without any, and the number of used contents.
+# The ids of the writer's internal rows (notes): reference counts by hash, the hashes without references, and the number
+# of contents in use.
 USED, UNUSED, TOTAL = "contents/used", "contents/unused", "contents/total"
 CONTENT_NAME = struct.Struct("<32sQ")  # digest and size, as `Outgoing.contents` lists them
 CHUNK_NUMBER = struct.Struct(">I")
 
 
 class Content(NamedTuple):
-    """What names a content."""
+    """Identifies a content by its hash and size."""
 
     digest: bytes  # BLAKE2b-256
     size_bytes: int
@@ -59,7 +63,7 @@ def is_stored(snapshot: DocumentSnapshot, content: Content) -> bool:
 
 
 def read_chunk(snapshot: DocumentSnapshot, content: Content, number: int) -> bytes:
-    """Raises: Corrupt when it is missing."""
+    """Return one chunk of a content. Raises Corrupt if it is missing or has the wrong size."""
     chunk = read_content_chunk(snapshot, content.digest.hex(), CHUNK_NUMBER.pack(number))
     if chunk is None or len(chunk) != min(CHUNK_SIZE_BYTES, content.size_bytes - number * CHUNK_SIZE_BYTES):
         raise Corrupt(f"chunk {number} of the content with the hash {content.hash} is missing; store the file again")
@@ -102,7 +106,7 @@ class Contents:
         self.database = database
         self._held = Counter[bytes]()
         self._pauses = 0
-        self._dropping = asyncio.Lock()  # taken while a drop is on its way to the writer
+        self._dropping = asyncio.Lock()  # Held while a deletion is being planned and written.
         self._tasks = Tasks()
         self._tasks.start(f"contents of {database.name}", self._run())
 
@@ -130,13 +134,16 @@ class Contents:
             self._pauses -= 1
 
     async def missing(self, contents: Iterable[Content]) -> list[Content]:
-        """Those of some held contents that are not stored whole. The others stay so while they are held."""
+        """Return those contents that are not completely stored. The caller must hold them, so that the others stay."""
         async with self._dropping:
             with closing(self.database.snapshot()) as snapshot:
                 return [each for each in dict.fromkeys(contents) if not with_our_errors(is_stored)(snapshot, each)]
 
     async def read(self, content: Content, start: int, end: int) -> AsyncGenerator[bytes, None]:
-        """The bytes of a held content from `start` up to `end`. A slow reader keeps no snapshot open."""
+        """Yield the bytes of a held content from `start` up to `end`.
+
+        Each chunk is read from a new snapshot, so that a slow reader keeps none open.
+        """
         while start < end:
             number, offset = divmod(start, CHUNK_SIZE_BYTES)
             if content.size_bytes <= limits.STREAM_CHUNK_SIZE_BYTES:

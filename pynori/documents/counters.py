@@ -1,7 +1,8 @@
-"""Counters: numbers under a document that change without it. This module reads their rows and makes their commands.
+"""Counters are named numbers of a document, which change without rewriting it. This module reads and changes them.
 
-A counter has one share for each instance that has incremented it, and its value is their sum. The engine's writer
-changes and merges the shares (`writer/counters.pyx`). EXTENSIONS.md has the bytes.
+A counter has one *share* for each instance that has incremented it, and its value is the sum of the shares. Increments
+on different instances thus never conflict. This module only builds the commands. The engine's writer runs them, and
+merges the shares (`writer/counters.pyx`). EXTENSIONS.md has the format.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from pynori.documents.names import checked_name, find_named
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.limits import INCLUDED_COUNTERS_MAX
 
-ALL_COUNTERS = "@all_counters"  # among the names to include
+ALL_COUNTERS = "@all_counters"  # In a list of counters to include, this stands for all of them.
 COUNTED_DOCUMENTS = "counters/documents"  # id of the writer's note with the number of documents that have counters
 VALUE_MIN, VALUE_MAX = -(2**63), 2**63 - 1
 _HEADER = struct.Struct("<H?")  # of a row: size of the name, whether this is the counter's first version
@@ -32,7 +33,7 @@ class CounterAction(IntEnum):
     """What an operation does; the numbers are those of `writer/counters.pyx`."""
 
     INCREMENT = 1
-    PUT = 2  # increment by what is missing to the number
+    PUT = 2  # Set the value, by incrementing by the difference.
     DELETE = 3
     GET = 4
     GET_ALL = 5
@@ -60,7 +61,7 @@ class Counter:
 
     @property
     def value(self) -> int:
-        """The sum of the shares. Instances that could not see each other may have pushed it to a bound of 64 bits."""
+        """The sum of the shares, clamped to 64 bits, which concurrent increments on several instances can exceed."""
         return max(VALUE_MIN, min(VALUE_MAX, sum([share[3] for share in self._shares])))
 
     @property
@@ -73,7 +74,7 @@ class Counter:
         return ", ".join(f"{_tag_text(tag)}:{etag}-{format_database_id(id)}" for etag, tag, id, _ in self._shares)
 
     def detail(self, id: str, name: str = "", with_shares: bool = False) -> dict[str, Any]:
-        """The counter as clients read it. name: as the client has spelt it."""
+        """Return the counter as clients read it. `name` is the client's spelling of its name."""
         return {
             "DocumentId": id,
             "CounterName": name or self.name,
@@ -102,7 +103,7 @@ def counters_of(snapshot: DocumentSnapshot, id: str) -> list[Counter]:
 
 
 def counter_shares(snapshot: DocumentSnapshot, id: str, names: Sequence[str]) -> list[dict[str, Any] | None]:
-    """The named counters with their shares as clients read them, None for each that is missing; without names, all."""
+    """Return the named counters with their shares, with None for a missing one. Without names, return all."""
     if not names:
         return [each.detail(id, "", True) for each in counters_of(snapshot, id)]
     found = ((find_counter(snapshot, id, name), name) for name in names)
@@ -112,7 +113,7 @@ def counter_shares(snapshot: DocumentSnapshot, id: str, names: Sequence[str]) ->
 def included_counters(
     snapshot: DocumentSnapshot, wanted: Mapping[str, Sequence[str]], count_max: int | None = None
 ) -> dict[str, msgspec.Raw]:
-    """`CounterIncludes` of an answer. wanted: names by the id of their document. Raises: LimitExceeded."""
+    """Return the `CounterIncludes` of a response. `wanted` has counter names by document id. Raises: LimitExceeded."""
     included, left = {}, count_max or INCLUDED_COUNTERS_MAX
     for id, names in wanted.items():
         array, count = write_counters(snapshot, id, () if ALL_COUNTERS in names else names, left)
@@ -123,7 +124,7 @@ def included_counters(
 
 
 def check_included(count: int) -> None:
-    """Raises: LimitExceeded."""
+    """Raise LimitExceeded if a response would include too many counters."""
     if count > INCLUDED_COUNTERS_MAX:
         raise _too_many()
 
@@ -151,7 +152,7 @@ def counter_command(id: str, operations: Iterable[CounterOperation]) -> Extensio
 
 
 def operations_of(command: ExtensionCommand) -> Iterator[CounterOperation]:
-    """What `counter_command` was given."""
+    """Decode a command into the operations that `counter_command` was given."""
     offset = 0
     while offset < len(command.payload):
         action, size, number = _OPERATION.unpack_from(command.payload, offset)
@@ -160,7 +161,10 @@ def operations_of(command: ExtensionCommand) -> Iterator[CounterOperation]:
 
 
 def answered_counters(result: CommandResult) -> Iterator[Counter | None]:
-    """For each INCREMENT and GET its counter or None; for GET_ALL all counters and then None."""
+    """Yield the counters in a command's result.
+
+    Each INCREMENT and GET gives its counter or None. GET_ALL gives all counters, followed by None.
+    """
     answer, offset = result.payload, 1
     while offset < len(answer):
         size = int.from_bytes(answer[offset : offset + 4], "little")

@@ -87,7 +87,7 @@ __all__ = [
 ]  # fmt: skip
 
 PAGE_SIZE_MAX = 2**31 - 1
-REPLICATION_POSITION = "replication/"  # before the database id of a sender
+REPLICATION_POSITION = "replication/"  # Prefix of the position that is stored for each sending instance.
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,12 +98,12 @@ class DatabaseOptions:
     allow_unsafe_filesystem: str | None = None
     node_tag: str = "A"
     identity_parts_separator: str = "/"
-    scripts: Scripts | None = None  # of several databases; None: one's own
+    scripts: Scripts | None = None  # A script runner shared between databases. With None it gets its own.
     # Gives the JSON under a key of a database's compare-exchange values; None: there is none.
     compare_exchange: Callable[[str, str], bytes | None] = lambda name, key: None
     embedder: Embedder | None = None  # turns texts into vectors
     key: Key | None = None  # encrypts its files
-    buckets: bytes | None = None  # of a shard, as a bitmap; an id of any other bucket is an error
+    buckets: bytes | None = None  # A bitmap of the buckets that a shard holds. Any other id is an error.
 
 
 class Database:
@@ -119,14 +119,14 @@ class Database:
         self.options = options
         self.node_tag = options.node_tag
         self.id_tag = options.node_tag  # the end of the ids that it generates or gives HiLo ranges for
-        # Precedes the numbers of identities, and may ask for a number at the end of an id, as "/" always does.
+        # The character before the number of a generated id. An id that ends in it may ask for a number, as with "/".
         self.id_separator = options.identity_parts_separator
         self.id = format_database_id(store.database_id)
         self._directory = directory
         self._store = store
         if options.buckets is not None:
             store.hold_only(options.buckets)
-        self.neighbours: Neighbours | None = None  # the other shards, while this is one
+        self.neighbours: Neighbours | None = None  # The other shards, if this database is a shard.
         self.locks = Locks(self.next_timestamp)
         self._reader = DocumentReader(store)
         # A reader for responses that are sent in one piece. It raises the engine's errors, such as TooLarge for a
@@ -149,7 +149,7 @@ class Database:
         self._scripts = options.scripts or Scripts()
         # An embedding program, which owns the store, creates this on its first patch to save the import.
         self._patches = self._new_patches() if self._owns_store else None
-        # Held while a thread parses a large body for it, so that processors are left for other databases.
+        # Limits the threads that parse large bodies for this database, so that processors are left for others.
         self.parsing = asyncio.Semaphore(max(1, processors() // 2))
         self.series_configuration = Configuration()  # set from outside; replaced, never changed in place
         self.value_changes = 0  # how many changes of compare-exchange values it has been told of since it was opened
@@ -168,9 +168,9 @@ class Database:
         cls, directory: Path | None, name: str, options: DatabaseOptions, *, clock: Clock | None = None,
         rand: Rand | None = None, fill: Callable[[DocumentStore], Awaitable[None]] | None = None,
     ) -> Database:  # fmt: skip
-        """Make a new database, in memory when directory is None or options.in_memory. Durable when this returns.
+        """Create a database, which is durable on return. It is in memory if `directory` is None or the options say so.
 
-        fill: writes into the store before it has a writer.
+        `fill` may write initial content into the store, before the store has a writer.
         """
         database_id = (rand or SystemRand()).random_bytes(16)
         in_memory = directory is None or options.in_memory
@@ -266,12 +266,15 @@ class Database:
         compacting: Callable[[Compaction], None],
         after_copy: Callable[[], Awaitable[None]] | None = None,
     ) -> int:
-        """Write the database anew into `target`, which must not exist yet, and close it; returns the number of rows.
+        """Copy the database into the new folder `target` without its dead space, and close it. Return the row count.
 
-        Reads and writes go on while the content is copied. `before_switch` is called before they are refused for the
-        last few rows; it may raise to stop the compaction. `compacting` gets the engine's side, with its counters and
-        `cancel`. An error before `before_switch` leaves the database open, a later one leaves it closed. Its own files
-        are good in both cases. `after_copy` may put off the switch.
+        Reads and writes continue during the copy, and are refused only while the last few rows are copied. An error up
+        to and including `before_switch` leaves the database open, and a later one leaves it closed. Its own files stay
+        intact in both cases.
+
+        compacting: is called with the engine's Compaction, which has progress counters and `cancel`.
+        after_copy: is awaited after the main copy, and may thus delay the switch.
+        before_switch: is called just before reads and writes are refused. It may raise to stop the compaction.
         """
         start_compaction = functools.partial(
             Compaction, self._store, str(target), self.options.node_tag,
@@ -353,7 +356,7 @@ class Database:
             raise from_engine(error) from error
 
     def load(self, ids: Sequence[str], *, includes: Sequence[str] = (), metadata_only: bool = False) -> LoadedDocuments:
-        """Several documents and what they include, as a ready body."""
+        """Load several documents and those that they include, as a ready-made response body."""
         try:
             return self._reader.load(list(ids), list(includes), metadata_only)
         except EngineError as error:
@@ -434,7 +437,7 @@ class Database:
         return self.widen(self.snapshot())
 
     def widen(self, snapshot: DocumentSnapshot) -> DocumentSnapshot:
-        """Make a snapshot of this database one like `wide_snapshot` returns, and return it."""
+        """Let a snapshot of this database read other shards, as `wide_snapshot` does, and return it."""
         if (reads := self.blocking_reads()) is not None:
             snapshot.elsewhere = reads.read
         return snapshot
@@ -504,7 +507,7 @@ class Database:
 
     @property
     def failure(self) -> PynoriError | None:
-        """Why nothing can be written since a sync has failed; None while all is well, and once it is closed."""
+        """The error of a failed sync, after which nothing can be written. None if there is none, or after closing."""
         try:
             error = self._store.failure
         except EngineError:
@@ -552,9 +555,10 @@ class Database:
 
     @with_our_errors
     def scrub(self, page: int, pages_max: int) -> tuple[int, int, list[tuple[int, int, str]]]:
-        """Read pages from the disk, past the cache, and verify them, from `page` on. Blocks.
+        """Verify up to `pages_max` pages from `page` on, reading them from the disk instead of the cache. Blocks.
 
-        Returns where to go on (0: the end), how many were read, and (page, pages in a row, reason) for damaged ones.
+        Return the page at which to continue (0 at the end), the number of pages read, and (first page, page count,
+        reason) for each damaged range.
         """
         return scrub(self._store, page, pages_max)
 
@@ -569,7 +573,10 @@ class Database:
 
     @with_our_errors
     def exempt_versions_before(self, ticks: int) -> None:
-        """Set the time, in ticks, since which this instance is being filled (see EXTENSIONS.md). 0: it is complete."""
+        """Tell the writer when the copy that fills this instance began, in ticks, or 0 once the instance is complete.
+
+        Versions that were written before that time neither create nor purge revisions (see EXTENSIONS.md).
+        """
         self._writer.exempt_versions_before(ticks)
 
     @with_our_errors
@@ -579,7 +586,7 @@ class Database:
 
     @with_our_errors
     def limit_time(self, margin_ms: int | None) -> None:
-        """No write is dated later than the clock's present time plus this, which may be negative. None: no limit."""
+        """Date no write later than the clock's current time plus `margin_ms`, which may be negative. None: no limit."""
         self._writer.limit_time(margin_ms)
 
     @with_our_errors
@@ -613,7 +620,7 @@ class Database:
     def submit_here(
         self, batch: Batch, is_accepted: bool = False, timestamp: int = 0
     ) -> asyncio.Future[list[CommandResult]]:
-        """Hand a validated batch to this instance's writer, past the locks and the fence of a shard.
+        """Submit a validated batch directly to the writer, bypassing locks and the fence that stops a shard's writes.
 
         timestamp: the ticks that several shards have agreed on for their parts of a batch. 0 means the present.
         """
@@ -637,7 +644,7 @@ class Database:
     def put(
         self, id: str, body: bytes, expected_change_vector: str | None = None, separator: str = "/"
     ) -> asyncio.Future[CommandResult]:
-        """Store a document. expected_change_vector: None, do not care; "", must not exist."""
+        """Store a document. An expected change vector of None checks nothing, and "" means that it must not exist."""
         batch = self.client_batch(separator)
         try:
             batch.put(id, body, expected_change_vector)
@@ -697,16 +704,16 @@ class Database:
         self, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", *, plain: bool = False,
         until: tuple[int, int] = (0, 0), frame_version: int = LATEST_FRAME_VERSION, buckets: bytes | None = None,
     ) -> Outgoing:  # fmt: skip
-        """Read the items after the etag `since` for another instance, from one snapshot. Blocks.
+        """Read the items after the etag `since` from one snapshot, to replicate them to another instance. Blocks.
 
-        It returns whole transactions, at least one, up to the bounds.
+        The result has whole transactions, at least one, up to `items_max` and `bytes_max`.
 
-        skip: the change vector of that instance. What it has already is left out.
-        own: the instance applies the cluster-wide transactions from this one on itself, so they are left out too.
-        plain: the instance knows no extensions.
-        until: a time in ticks and an etag. A transaction that is later than both waits, and so do all after it.
-        frame_version: the latest version of frames that the instance reads.
-        buckets: those that the instance holds, if it is a shard. The items of others are left out.
+        skip: the receiver's change vector. What it already has is left out.
+        own: the receiver itself applies cluster-wide transactions from this one on, so they are left out too.
+        plain: the receiver does not support extensions.
+        until: a time in ticks and an etag. A transaction that is later than both is held back, with all after it.
+        frame_version: the latest version of frames that the receiver reads.
+        buckets: the buckets that the receiver holds, if it is a shard. The items of other buckets are left out.
         """
         return outgoing(self._store, since, skip, items_max, bytes_max, own, plain, *until, frame_version, buckets)
 
@@ -716,12 +723,14 @@ class Database:
 
     @with_our_errors
     def frame_batch(self, frame: bytes, source: str, position: int, vector: str) -> Batch:
-        """The batch for `apply_batch`: the items of a frame, and how far its sender has been read.
+        """Return the batch for `apply_batch`, which stores a frame of replicated items and the sender's position.
 
-        Takes milliseconds a megabyte. Any thread may call it.
+        It takes milliseconds per megabyte, and any thread may call it. It raises an error if the frame is malformed.
 
-        frame: b"" for none. source: database id of the sender. position: the etag up to which it has been read. vector:
-        what the sender had seen, when the frame ends one of its snapshots, else "". Raises when the frame is wrong.
+        frame: the encoded items, or b"" to store only the position.
+        source: the database id of the sender.
+        position: the etag up to which the sender's item stream has been read.
+        vector: the sender's change vector if the frame completes one of its snapshots, and otherwise "".
         """
         batch = Batch()
         batch.set_position(REPLICATION_POSITION + source, position)
@@ -733,7 +742,7 @@ class Database:
         return self.apply_batch(self.frame_batch(frame, source, position, vector))
 
     def apply_batch(self, batch: Batch) -> asyncio.Future[Applied]:
-        """Write what `frame_batch` made. A large frame is made in a thread."""
+        """Write a batch from `frame_batch`. The two steps are separate so that a thread can build a large batch."""
         return self.admission.submit_frame(batch)
 
     @property
@@ -755,10 +764,10 @@ class Database:
         return conflict_versions(self._store, id)
 
     def resolve(self, id: str, body: bytes | None, versions: Sequence[str]) -> asyncio.Future[CommandResult]:
-        """End a conflict whose versions have exactly these change vectors. Else the future has a ConcurrencyError.
+        """Resolve a conflict. The future gets a ConcurrencyError unless `versions` are exactly its change vectors.
 
-        body: JSON of the document that takes their place; None: it is deleted. The new version has seen these versions
-        and nothing else. So instances that resolve a conflict to the same document make the same version.
+        `body` is the JSON of the resulting document, or None to delete it. The new version's change vector covers these
+        versions and nothing else, so instances that resolve a conflict to the same document create the same version.
         """
         batch = Batch()
         try:

@@ -1,6 +1,8 @@
-"""Tells which documents the prepared deletions by prefix remove, without a list of their ids.
+"""Tracks which documents are removed by deletions by prefix that are prepared, but not yet written.
 
-Such a list cannot be complete, because documents may be stored until the writer executes the deletion.
+A `PreparedView` (`view.py`) uses this to show patches the effect of earlier commands. A list of the deleted ids would
+not do, because more documents may be stored before the writer executes the deletion. Instead, the deletions are
+numbered, and a document is deleted if one of its prefixes was deleted after its last write.
 """
 
 from __future__ import annotations

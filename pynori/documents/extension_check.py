@@ -1,4 +1,11 @@
-"""Verifies what holds across the rows of extensions: D11 of TABLES.md, and A1 to A3 and C1 of EXTENSIONS.md."""
+"""The part of `pynori check` that verifies attachments, counters and time series against each other.
+
+Each problem is reported with the name of the broken invariant, from TABLES.md or EXTENSIONS.md:
+
+- D11: a document's metadata lists exactly the attachments, counters and time series that it has.
+- A1: every attachment's content is complete and has the right hash.
+- A2, A3, C1: the counts that the writer keeps in internal rows (*notes*) agree with the actual rows.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +29,7 @@ _LISTS = Flag.HAS_ATTACHMENTS | Flag.HAS_COUNTERS | Flag.HAS_SERIES
 
 
 def check_extensions(store: DocumentStore) -> Iterator[str]:
-    """A sentence for each broken invariant, of a database whose tables are sound."""
+    """Yield a message for each broken invariant. The database's tables must already have been found intact."""
     with closing(DocumentSnapshot(store)) as snapshot:
         yield from check_attachments(snapshot)
         ids = {id for kind in (Kind.ATTACHMENT, Kind.COUNTER, Kind.SEGMENT) for id in owners_of(snapshot, kind)}
@@ -48,7 +55,7 @@ def _wrong_lists(snapshot: DocumentSnapshot, id: str) -> Iterator[str]:
 
 
 def check_attachments(snapshot: DocumentSnapshot) -> Iterator[str]:
-    """A sentence for each broken invariant. It reads every byte of every content."""
+    """Yield a message for each broken invariant of contents and notes. This reads every byte of every content."""
     seen = set[Content]()
     for id, attachment in all_attachments(snapshot):
         if attachment.content not in seen and (problem := _problem(snapshot, attachment.content)):
@@ -60,7 +67,7 @@ def check_attachments(snapshot: DocumentSnapshot) -> Iterator[str]:
 
 
 def _wrong_notes(snapshot: DocumentSnapshot) -> Iterator[tuple[str, bytes, int]]:
-    """The id and the name of each, and the count that the rows call for."""
+    """Yield (id, name, correct count) for each note whose stored count is wrong."""
     used = Counter(attachment.content.digest for _, attachment in all_attachments(snapshot))
     stored = {bytes.fromhex(id) for id in owners_of(snapshot, Kind.CONTENT)}
     waiting = {note.name for note in snapshot.extensions(Kind.NOTE, UNUSED)}  # an empty content has no chunk
@@ -75,7 +82,7 @@ def _wrong_notes(snapshot: DocumentSnapshot) -> Iterator[tuple[str, bytes, int]]
 
 
 def all_attachments(snapshot: DocumentSnapshot) -> Iterator[tuple[str, Attachment]]:
-    """Those of all documents and revisions, each with the id of its document."""
+    """Yield the attachments of all documents and revisions, each with the id of its document."""
     for row in _live_rows(snapshot, Kind.ATTACHMENT):
         yield row.id, Attachment.of(row.body, row.change_vector)
     for row in _live_rows(snapshot, Kind.REVISION):

@@ -1,7 +1,8 @@
-"""Reads and compares the lists of attachments, counters and time series in the metadata of a document.
+"""Reads and compares the lists of attachments, counters and time series in a document's metadata.
 
-The writer fills `@attachments`, `@counters` and `@timeseries`. So the JSON of a prepared document may have other lists
-than the stored one will, and a script that reads them has to wait for the commit.
+The writer fills in `@attachments`, `@counters` and `@timeseries` when it stores a document. A document that a patch has
+prepared but not yet written (`prepare.py`) may therefore have other lists than it will have once stored. A script that
+reads them then has to wait for the commit.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from pynori.documents.kinds import Kind
 CARRIES = re.compile("HasAttachments|HasCounters|HasTimeSeries")  # matches the flags of a document that has extensions
 NAME_OF_A_LIST = re.compile(rb'"@(?:attachments|counters|timeseries)"')
 
-AddedNames = set[tuple[Kind, str]]  # of the counters and time series to which prepared commands add
+AddedNames = set[tuple[Kind, str]]  # The counters and time series that prepared commands add to.
 
 
 class _Lists(msgspec.Struct, omit_defaults=True):
@@ -40,7 +41,10 @@ def list_members(document: bytes) -> bytes | None:
 
 
 def has_final_lists(snapshot: DocumentSnapshot, id: str, prepared_json: bytes, added: AddedNames) -> bool:
-    """Return whether the prepared JSON has the stored lists, and whether these have all added names already."""
+    """Return whether a prepared document's lists are already those that it will have once it is written.
+
+    That is so if they equal the stored lists, and those already contain all names in `added`.
+    """
     head = snapshot.head(id)
     if head is None or not CARRIES.search(head.flags):
         return not added and not NAME_OF_A_LIST.search(prepared_json)

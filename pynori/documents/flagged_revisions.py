@@ -1,8 +1,11 @@
-"""Lists the revisions bin and the resolved conflicts, which are the revisions with a certain flag.
+"""Lists the revisions that have a certain flag: those of deleted documents (the *bin*), or of resolved conflicts.
 
-No stored index leads to them, so revisions have to be read from the newest one on. A database remembers the etags of
-the flagged ones that were found. That list stays complete, because a row never changes and a new one gets a higher
-etag. So a later search reads only the revisions that were written since, and older ones if its page needs them.
+There is no stored index of them, so revisions have to be scanned from the newest one backwards. The database caches the
+etags of the flagged revisions in the range that was scanned. That list stays complete, because a row never changes and
+a new one gets a higher etag. A later search thus scans only the revisions written since, and older ones if its page
+needs them.
+
+A *head* is a revision that was read without its JSON.
 """
 
 from __future__ import annotations
@@ -44,7 +47,7 @@ class FlaggedSearch:
     """
 
     def __init__(self, remembered: dict[Flag, FlaggedEtags], flag: Flag, since_ticks: int, start: int, count: int):
-        """remembered: the lists of the database, which the search uses and replaces."""
+        """`remembered` is the database's cache of etags by flag, which the search reads and updates."""
         self._remembered = remembered
         self._known = remembered.get(flag)
         self._flag = flag
@@ -72,7 +75,9 @@ class FlaggedSearch:
         return heads
 
     def _with_newer(self, snapshot: DocumentSnapshot) -> FlaggedEtags:
-        """Return a list that reaches up to the snapshot's last etag. It is a new one if that saves reading."""
+        """Return the cached list, extended up to the snapshot's last etag. Start an empty one if that means less
+        reading.
+        """
         known = self._known
         last_etag = snapshot.counts()[2]
         if known is None or last_etag - known.high > max(known.high - known.low, LOOP_ITEMS_MAX):

@@ -1,7 +1,7 @@
-"""What an import needs of other shards: it reads the rows of their documents, and stores versions in them.
+"""The calls with which an import into a sharded database reads rows from other shards, and stores versions in them.
 
-A batch cannot carry revisions and versions in conflict to another shard, because they look like what replication has
-brought. They travel as items instead (`export/frames.py`).
+An ordinary batch cannot carry revisions or versions in conflict to another shard, because in a batch they look like
+replicated data. They are sent as encoded items instead (`export/frames.py`).
 """
 
 from __future__ import annotations

@@ -1,16 +1,16 @@
-"""HiLo: gives clients ranges of numbers, from which they make ids like users/33-A without asking each time.
+"""HiLo id generation: gives clients ranges of numbers, from which they make ids like users/33-A on their own.
 
-The document Raven/Hilo/<tag> holds the state of a tag: {"Max": N} means that numbers up to N are given away. Users may
-read and write it like any document. So a range is taken by an optimistic put, which is repeated when somebody else was
-first.
+A *tag* is the prefix of such ids, here `users`. Its state is in the document Raven/Hilo/<tag>, where {"Max": N} means
+that the numbers up to N are taken. Users may read and write that document like any other, so a range is reserved by an
+optimistic put, which is retried if another writer came first.
 
 An import may bring an older HiLo document, or documents without one. So the same transaction also stores N as a
-position of the database, and the higher of the two numbers counts. A range also begins after the ids of existing
-documents.
+*position* (a named number that the database keeps outside its documents), and the higher of the two counts. A range
+also skips the ids of existing documents.
 
-Requests for one tag wait in a queue. Those that have arrived during one commit share the next one, and none of them
-gets its range before that commit is durable. The return of a range that a later one has overtaken changes nothing,
-so the server does not queue it.
+Requests for one tag wait in a queue. Those that arrive during one commit share the next one, and none of them gets its
+range before that commit is durable. A client may give back the unused end of its range. Once a later range has been
+given out, that changes nothing, so the server does not queue it.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ RANGE_SIZE_MIN = 32
 RANGE_SIZE_MAX = 2**20
 GROW_BELOW_S = 30.0  # a client that comes back sooner gets twice as much
 SHRINK_ABOVE_S = 60.0  # one that comes back later gets half
-NUMBER_MAX = 2**53  # beyond it JavaScript clients count wrong
+NUMBER_MAX = 2**53  # JavaScript clients cannot represent larger integers exactly.
 CHANGES_PER_COMMIT_MAX = 256  # they are computed in one go, on the event loop
 
 
@@ -103,7 +103,7 @@ class HiloRanges:
     def reserve(
         self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int
     ) -> Reservation:
-        """Ask for the next range. last_max: the client knows that numbers up to it are taken."""
+        """Request the next range. The client knows that the numbers up to `last_max` are taken."""
         now = self._clock.now()
         size = range_size(last_batch_size, last_range_at, now)
         node_tag = self._database.id_tag

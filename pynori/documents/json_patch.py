@@ -1,7 +1,7 @@
-"""JSON Patch (RFC 6902) over one document: add, remove, replace, move, copy, test, in order, all or nothing.
+"""Applies a JSON Patch (RFC 6902) to one document: add, remove, replace, move, copy and test, all or nothing.
 
-Values stay in the engine's form, which never changes. Only the containers on the path of an operation are opened into
-dicts and lists, so the Python objects of a patch do not grow with the document.
+The document stays in the engine's immutable binary form. Only the objects and arrays on the path of an operation are
+*opened* into Python dicts and lists, so the number of Python objects does not grow with the document.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class JsonPatch:
         return cls([parse_operation(item) for item in listed], len(text))
 
     def apply(self, document: bytes) -> bytes:
-        """The document's JSON after the operations. Raises InvalidArgument when one does not fit, LimitExceeded."""
+        """Return the document's JSON after the operations. Raises InvalidArgument if one fails, or LimitExceeded."""
         copied_bytes = 0
         try:
             value = opened(Document.from_json(document))
@@ -149,7 +149,10 @@ APPLY = {
 
 
 def opened(value: Any) -> Any:
-    """A container of the engine as a dict or list that may be changed; what it holds stays as it is."""
+    """Convert an engine's object or array to a mutable dict or list, one level deep.
+
+    Return other values as they are.
+    """
     return value.opened() if isinstance(value, Document | Items) else value
 
 
@@ -159,7 +162,7 @@ def closed(value: Any) -> Document:
 
 
 def fixed(value: Any) -> Any:
-    """The value in a form that later operations cannot change."""
+    """Return an immutable copy of a value, so that later operations cannot change it through a second reference."""
     return closed(value)[""] if isinstance(value, dict | list) else value
 
 

@@ -1,4 +1,8 @@
-"""The kinds of extensions and the flags of rows, with the numbers of TABLES.md."""
+"""The kinds of extensions and the flags of rows, with the numbers that TABLES.md gives them.
+
+An *extension* is a row that is stored beside a document's JSON, such as an attachment or a counter. A *note* is an
+internal row of the same form, which belongs to no document and is never replicated.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,7 @@ from pynori.limits import LISTED_DOCUMENTS_MAX
 
 
 class Kind(IntEnum):
-    """What a document carries. The names are those of `StreamItem.kind`."""
+    """The kinds of extension rows. The names are those of `StreamItem.kind`."""
 
     REVISION = 4
     ATTACHMENT = 5
@@ -32,7 +36,7 @@ class Flag(IntFlag):
     HAS_COUNTERS = 32
     HAS_SERIES = 64
     ARCHIVED = 128
-    EXPIRED = 128  # the same bit of a deletion
+    EXPIRED = 128  # On a deletion, the same bit means that the document expired.
     REVERTED = 256
     REVISION = 512
     DELETE_REVISION = 1024
@@ -45,7 +49,7 @@ class Flag(IntFlag):
 
 @dataclass(slots=True)
 class ExtensionCommand:
-    """The arguments of `Batch.extend`, as a command among patches."""
+    """A command that changes a document's extensions. It holds the arguments of `Batch.extend`."""
 
     kind: Kind
     id: str
@@ -63,7 +67,10 @@ BUCKETS_NOTE = ("sharding/buckets", b"own")  # the id and the name of the note w
 
 
 def note_command(id: str, name: bytes, body: bytes) -> ExtensionCommand:
-    """Write a note; without a body, erase it. A full disk does not refuse it, for expiry needs notes to make room."""
+    """Return the command that writes a note, or erases it if the body is empty.
+
+    It is accepted even on a full disk, because expiration needs notes in order to free space.
+    """
     return ExtensionCommand(Kind.NOTE, id, len(name).to_bytes(2, "little") + name + body, grows=False)
 
 
@@ -75,6 +82,6 @@ def owners_of(snapshot: DocumentSnapshot, kind: Kind) -> Iterator[str]:
 
 
 def noted_count(snapshot: DocumentSnapshot, id: str, name: bytes = b"") -> int:
-    """The number in one of the writer's notes; 0: there is none."""
+    """Return the count that the writer keeps in a note, or 0 if the note does not exist."""
     note = snapshot.extension(Kind.NOTE, id, name)
     return 0 if note is None else int.from_bytes(note.body, "little")

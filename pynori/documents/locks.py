@@ -1,7 +1,8 @@
-"""The locks of one instance: documents that must not change until some transaction has been written.
+"""Locks on the documents of one instance, which keep them from changing until some transaction has been written.
 
-Few transactions take locks, and `Holder` lists them. Every other write of a client waits while it names a locked
-document. A read waits only if it asks for the state at a time which the transaction may precede.
+Most writes take no lock. `Holder` lists the three kinds of transactions that do. Any other write of a client waits
+while one of its documents is locked. A read waits only if it asks for the state at a timestamp that the locking
+transaction may turn out to precede.
 """
 
 from __future__ import annotations
@@ -27,14 +28,14 @@ class Holder(Enum):
 
 
 class Lock:
-    """The documents that a batch names: some by their keys, and all with certain prefixes."""
+    """The set of documents that a batch touches: some by their keys, and all that have certain prefixes."""
 
     __slots__ = ("holder", "is_abandoned", "keys", "owner", "prefixes", "released", "taken_at", "timestamp_min")
 
     def __init__(
         self, batch: Batch, owner: str = "", more_keys: Iterable[bytes] = (), holder: Holder = Holder.SHARDED_BATCH
     ) -> None:
-        """owner: the node for which a batch over several shards may have to wait, for messages."""
+        """`owner` is the node that a batch over several shards may be waiting for. Only error messages use it."""
         self.keys, self.prefixes = batch_keys(batch)
         self.keys.update(more_keys)
         self.owner = owner
@@ -88,7 +89,8 @@ class Locks:
         self._next_timestamp = next_timestamp
         self._by_key: dict[bytes, Lock] = {}
         self._with_prefixes: list[Lock] = []
-        self._waiting: dict[Lock, asyncio.Event] = {}  # in the order of arrival; each is set when its wait has ended
+        # Waiters in order of arrival. Each event is set when its wait ends.
+        self._waiting: dict[Lock, asyncio.Event] = {}
 
     def __bool__(self) -> bool:
         return bool(self._by_key or self._with_prefixes)
@@ -153,9 +155,10 @@ class Locks:
                 await self._wait_for(lock, deadline)
 
     async def _wait_for(self, lock: Lock, deadline: float) -> None:
-        """Wait for one lock. Nobody waits for one that is overdue, because patches would hold each other up.
+        """Wait until a lock is released. Raise its error once it has been held for too long, or at the deadline.
 
-        A patch ends within the limits of its script and its reads, so its lock is never overdue.
+        A lock that is already overdue fails at once, because patches that each waited for it would hold each other up.
+        The lock of a patch is never overdue, since a patch ends within the limits of its script and its reads.
         """
         overdue_at = lock.taken_at + limits.SHARD_LOCK_WAIT_MS_MAX / 1_000
         if lock.holder is Holder.SHARDED_BATCH:

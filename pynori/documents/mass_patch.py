@@ -1,8 +1,9 @@
-"""Prepares the patches of many documents by one script in a thread, where they do not depend on each other.
+"""The fast path of a patch by query: runs one script on many independent documents, in a thread.
 
-The result is a batch in which each put states the change vector that was read, and each loaded document has a check.
-Whatever is out of the ordinary gives no batch: a script that fails, writes, or loads one of the patched documents. The
-caller hands those documents to `prepare.py`, which patches them one over the other.
+The documents are handled in *parts*. A part becomes one batch, in which each put expects the change vector that was
+read, and each document that the script loaded has a check. A part gets no batch if the script fails, writes other data,
+or loads one of the patched documents. The caller then passes its documents to `prepare.py`, where each patch sees the
+changes of the earlier ones.
 """
 
 from __future__ import annotations
@@ -29,14 +30,14 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class PatchedPart:
-    """Some documents as they were read, and the batch that patches them. Without a batch, they go one by one."""
+    """Some documents as they were read, and the batch that patches them. Without a batch, use `prepare.py`."""
 
     ids: Sequence[str]
     documents: Sequence[StoredDocument | None] = ()
     batch: Batch | None = None
 
     def results(self, written: Sequence[CommandResult]) -> list[PatchResult]:
-        """Id, status and change vector of each document. written: the results of the batch."""
+        """Return the id, status and change vector of each document, given the results of the written batch."""
         vectors = {result.id: result.change_vector for result in written if result.kind == "PUT"}
         return [
             PatchResult(id, DOCUMENT_DOES_NOT_EXIST) if read is None
@@ -47,7 +48,7 @@ class PatchedPart:
 
 
 class MassPatch:
-    """One script over the documents of one database, part after part."""
+    """Prepares the patches of one script for one database, a part at a time."""
 
     def __init__(self, database: Database, script: PatchScript) -> None:
         self._database = database

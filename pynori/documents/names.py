@@ -1,4 +1,6 @@
-"""Names of attachments and counters. As with ids, a name keeps its spelling and is found in any case."""
+"""Validates and looks up the names of attachments and counters. Like ids, they are case-insensitive but keep their
+case.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +12,10 @@ from pynori.limits import NAME_SIZE_BYTES_MAX
 
 
 def checked_name(name: str, what: str, id: str) -> bytes:
-    """The UTF-8 of the name of `what` under a document. Raises: InvalidArgument, LimitExceeded."""
+    """Validate a name and return it as UTF-8. Raises: InvalidArgument, LimitExceeded.
+
+    `what` (such as "a counter") and the document's `id` are only for the error message.
+    """
     spelt = name.encode()
     if not spelt.strip():
         raise InvalidArgument(f"{what} of document '{id}' has no name")
@@ -23,7 +28,7 @@ def checked_name(name: str, what: str, id: str) -> bytes:
 
 
 def find_named(snapshot: DocumentSnapshot, kind: Kind, id: str, name: str) -> StreamItem | None:
-    """The live row of a name; None also for what can be no name."""
+    """Return the row of a document's attachment or counter, or None if it is missing or the name is invalid."""
     if not 0 < len(name.encode()) <= NAME_SIZE_BYTES_MAX:
         return None
     item = snapshot.extension(kind, id, key_of(name))

@@ -1,4 +1,8 @@
-"""Runs the searches of `numbers.py` in a database that may be a shard, where they have to cover all shards."""
+"""Runs the searches for unused id numbers (`numbers.py`) in a database that may be sharded.
+
+In a sharded database, an id may be on any shard. The search then runs in a thread, against an object that looks like
+one database but asks all shards.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ class _Loaded(NamedTuple):
 class _AllShards:
     """The ids of all shards of a database, for a search in a thread."""
 
-    conflict_count = 0  # a shard with conflicts says that it may have any prefix
+    conflict_count = 0  # A shard with conflicts reports every prefix as present, so nothing is missed.
 
     def __init__(self, reads: BlockingReads) -> None:
         self._reads = reads
@@ -49,7 +53,7 @@ async def search(database: SearchedDatabase, work: Callable[[NumberedDocuments],
 
 
 async def existing(database: SearchedDatabase, ids: Sequence[str]) -> list[bool]:
-    """Return for each id what `exists` does, on any shard."""
+    """Return for each id whether it has a document, or versions in conflict, on any shard."""
     if (reads := database.blocking_reads()) is not None:
         return [document is not None for document in await reads.neighbours.fetch(ids, has_json=False)]
     return await gil.run(len(ids) > GIL_STEP_ITEMS, lambda: [exists(database, id) for id in ids])

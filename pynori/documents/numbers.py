@@ -1,8 +1,10 @@
-"""Numbers for new ids: the next ones under which no document lies, whoever has stored it.
+"""Finds numbers for new ids, such as users/123, that no existing document has.
 
-Counters of ids know what they gave away, and nothing of documents that came otherwise: by an import, by replication or
-from a client that numbers on its own. So whoever takes numbers from a counter asks here before he uses them. Ids lie in
-the order of their text: one look tells that no id begins with `users/12`, and so answers for a thousand numbers.
+An id generator knows only the numbers that it has handed out. It knows nothing of documents that came by import, by
+replication or from a client that numbers them itself. So generators use this module to skip the ids that are taken.
+
+Ids are stored in alphabetical order, which makes the search cheap. If one prefix lookup finds no id that begins with
+`users/12`, then a whole block such as 12000 to 12999 is free.
 """
 
 from __future__ import annotations
@@ -12,10 +14,10 @@ from typing import Any, Protocol
 
 from pynori.errors import DocumentConflict
 
-ID_PREFIX = "Raven/Hilo/"  # before a tag: the document with the highest number that was given away
-POSITION_PREFIX = "hilo/"  # before a tag: the position with the same
-NEAR_TRIES = 1_000  # so often the very next number is tried; behind a longer row of documents the steps double
-LOADED_AT_ONCE_MAX = 128  # one load of so many ids is quicker than a search among ids that begin alike
+ID_PREFIX = "Raven/Hilo/"  # Followed by a tag, the id of the document with the highest number handed out.
+POSITION_PREFIX = "hilo/"  # Followed by a tag, the name of the position that stores the same number.
+NEAR_TRIES = 1_000  # After this many taken numbers, the search doubles its window at each step.
+LOADED_AT_ONCE_MAX = 128  # Up to this many ids, loading them all is faster than a search by prefixes.
 NO_DOCUMENTS = b'{"Results":[]}'
 
 
@@ -35,9 +37,10 @@ def id_prefix(collection: str) -> str:
 
 
 def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int, count: int = 1) -> int:
-    """The lowest number found, from `first` on, that begins `count` numbers without a document.
+    """Return a number, from `first` on, that starts a run of `count` numbers without a document.
 
-    A document's id is prefix, number and suffix. Up to NEAR_TRIES documents in a row, no free number is passed over.
+    An id is the prefix, the number and the suffix. The result is the lowest such number, unless the search meets more
+    than NEAR_TRIES taken ones. It then takes larger steps, and may skip free numbers.
     """
     window, tries = count, 0
     while (taken := last_taken(database, prefix, suffix, first, first + window - 1)) is not None:
@@ -49,8 +52,11 @@ def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int,
 
 
 def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, high: int) -> int | None:
-    """The highest number from `low` to `high` that a document has; None: they are all free."""
-    in_blocks = not database.conflict_count  # a listing passes over ids in conflict
+    """Return the highest number from `low` to `high` that a document has, or None if all are free.
+
+    The search goes down from `high`, and skips each block of 10, 100, ... numbers whose common prefix no id has.
+    """
+    in_blocks = not database.conflict_count  # A listing by prefix would miss ids in conflict.
     if 1 < high - low + 1 <= LOADED_AT_ONCE_MAX:
         hundreds = range(low // 100, high // 100 + 1)
         if in_blocks and low >= 100 and not any(has_prefix(database, f"{prefix}{stem}") for stem in hundreds):
@@ -58,12 +64,12 @@ def last_taken(database: NumberedDocuments, prefix: str, suffix: str, low: int, 
         if are_free(database, [f"{prefix}{number}{suffix}" for number in range(low, high + 1)]):
             return None
     while high >= low:
-        size = 1  # of the numbers that end at `high` and begin alike
+        size = 1  # The size of the block that ends at `high`, whose numbers share a prefix.
         while in_blocks and (high + 1) % (size * 10) == 0 and high + 1 - size * 10 >= max(low, 1):
             size *= 10
         while size > 1 and has_prefix(database, f"{prefix}{high // size}"):
             size //= 10
-        if size == 1:  # the rest of this hundred is loaded at once, since each look may be a call to another shard
+        if size == 1:  # Load the rest of this hundred at once, since each lookup may be a call to another shard.
             rest = range(max(low, high - high % 100), high + 1)
             if (taken := _highest_taken(database, prefix, suffix, rest)) is not None:
                 return taken
@@ -83,7 +89,7 @@ def _highest_taken(database: NumberedDocuments, prefix: str, suffix: str, ascend
 
 def are_free(database: NumberedDocuments, ids: Sequence[str]) -> bool:
     """Return whether none of the ids has a document, or versions of one in conflict."""
-    if exists(database, ids[0]):  # within a row of documents, this saves loading them
+    if exists(database, ids[0]):  # Among consecutive documents, this check saves loading them all.
         return False
     try:
         return not database.load(ids, metadata_only=True).found

@@ -1,7 +1,10 @@
-"""What the database of a shard knows of the other shards: it sends them writes, and reads documents from them.
+"""The interface through which one shard's database reaches the other shards, to send them writes and read documents.
 
-`Database.neighbours` is None in a database that is not sharded. The engine reads only its own buckets, and raises an
-error for any other id. Code that may need such a document reads it through one of the classes here.
+`Neighbours` is that interface, and `Database.neighbours` is None if the database is not sharded. The engine reads only
+the ids in its own buckets, and raises an error for any other. Code that may need such a *foreign* document reads it
+through `DeferredReads` if it runs on the event loop, or through `BlockingReads` if it runs in a thread.
+
+A *question* is a script's request for a counter, an attachment or a time series (`script_extensions.py`).
 """
 
 from __future__ import annotations
@@ -102,7 +105,7 @@ def read_for_neighbour(snapshot: DocumentSnapshot, id: str, has_json: bool) -> F
 
 
 def as_read(fetched: Fetched, conflict_raises: bool) -> ForeignDocument | None:
-    """Return or raise what a snapshot does for a document that it has itself."""
+    """Return a fetched document, or raise for a conflict, exactly as a snapshot would for a local one."""
     if not isinstance(fetched, ForeignConflict):
         return fetched
     if not conflict_raises:
@@ -143,7 +146,7 @@ class DeferredReads:
         return id in self._lacking_ids
 
     def read(self, id: str, conflict_raises: bool) -> Any:
-        """The hook `DocumentSnapshot.elsewhere`."""
+        """Serve as the hook `DocumentSnapshot.elsewhere`. NotImplemented tells the snapshot to read the id itself."""
         if self.holds(id):
             return NotImplemented
         if _key(id) not in self._documents:
@@ -182,7 +185,10 @@ class BlockingReads:
         self._loop = loop
 
     def read(self, id: str, conflict_raises: bool) -> Any:
-        """The hook `DocumentSnapshot.elsewhere`. On the event loop it raises WrongShard for another shard's id."""
+        """Serve as the hook `DocumentSnapshot.elsewhere`. NotImplemented tells the snapshot to read the id itself.
+
+        On the event loop, which must not block, this raises WrongShard for another shard's id.
+        """
         if self.holds(id):
             return NotImplemented
         return as_read(self.fetch([id])[0], conflict_raises)

@@ -1,7 +1,8 @@
-"""Patches: runs a JavaScript script on one document, and returns what it has changed.
+"""The types that describe a patch: its script, its command, the writes that it turns into, and its result.
 
-The script sees the document as `this`, with its metadata, and changes it. What it writes by `put` and `del` belongs to
-the same transaction. This module writes nothing: requests.py turns results into commands.
+A patch changes one document, usually with a JavaScript script that sees it as `this`, including its metadata. What the
+script writes with `put` and `del` belongs to the same transaction. `requests.py` runs patches and turns them into the
+simple commands defined here, and `prepare.py` has those written.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class PatchScript(msgspec.Struct, frozen=True):
         return Program("patch", (self.source, *self.functions), self.names, realm)
 
     def steps(self) -> ScriptSteps | None:
-        """The native steps of a simple script over one document."""
+        """Return the script as steps that the engine can run without JavaScript, or None if it is not that simple."""
         from pynori.js.simple import steps_of
 
         return None if self.paths else steps_of(self.program(""))
@@ -65,7 +66,7 @@ class PutCommand:
     id: str
     body: bytes
     expected_change_vector: str | None = None
-    separator: str = ""  # as of a Batch; "" where the id is known to be complete
+    separator: str = ""  # As `Batch.separator`. It is "" if the id is known to be complete.
 
 
 @dataclass(slots=True)
@@ -89,7 +90,7 @@ class DeletePrefixCommand:
 
 @dataclass(slots=True)
 class CheckCommand:
-    """The document must have this change vector; "": there must be no document."""
+    """Fail the transaction unless the document has this change vector. "" means that it must not exist."""
 
     id: str
     change_vector: str
@@ -104,9 +105,10 @@ class DocumentPatch(Protocol):
 class PatchCommand(msgspec.Struct, frozen=True):
     """Patch one document.
 
-    if_missing: the script that makes the document when there is none. create: the document that is put then.
-    skip_on_mismatch: do nothing, instead of failing, when the document has another change vector than expected.
-    is_test: give the result, and write nothing.
+    if_missing: a script that is run on an empty document instead, if the document does not exist.
+    create: the JSON to store if the document does not exist. It takes precedence over `if_missing`.
+    skip_on_mismatch: do nothing, instead of failing, if the document does not have the expected change vector.
+    is_test: return the result, but write nothing.
     """
 
     id: str
@@ -127,8 +129,8 @@ class PatchResult:
     change_vector: str = ""
     last_modified: str = ""
     collection: str = ""
-    document: bytes | None = None  # as it is now; None: there is none
-    original: bytes | None = None  # as it was
+    document: bytes | None = None  # The JSON after the patch, or None if there is no document.
+    original: bytes | None = None  # The JSON before the patch.
     keeps_lists: bool = False  # whether it still has the attachments, counters and time series that `original` lists
     output: Sequence[str] = ()
     writes: Sequence[Write] = field(default=())
@@ -196,7 +198,7 @@ def overlaid(
 
 
 def is_modified(before: bytes, after: bytes) -> bool:
-    """Whether two texts of JSON are different documents."""
+    """Return whether two JSON texts are different documents, ignoring their formatting."""
     if before == after:
         return False
     try:

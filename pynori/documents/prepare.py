@@ -1,15 +1,17 @@
-"""Prepares requests with patches in groups, has them written together, and prepares them again where needed.
+"""Runs requests that contain patches, with optimistic concurrency, and groups them into shared commits.
 
-A request states what it has read (requests.py). When one of these documents has changed, the writer refuses the whole
-request, and it is prepared again. So a request has the same result as if it had run in the writer.
+The engine's writer cannot run JavaScript. So a request is first *prepared*: its scripts run here, and turn it into
+plain puts and deletes that expect the change vectors which were read (`requests.py`). If one of those documents has
+changed by the time of the write, the writer refuses the whole request, and it is prepared again. The result is thus the
+same as if the request had run inside the writer.
 
-Requests that wait while others are being written are prepared together. Each sees the changes of those before it, and
-all are written as one batch. A request that has to do with what is being written waits for that. So any number of
-patches of one document pass one commit, and none makes another fail. When a group fails, its requests go one by one,
-and each gets its own answer.
+Requests that arrive while others are being written are prepared together as a *group*. Each sees the changes of those
+before it (`view.py`), and all are written as one batch. A request that touches a document of the group being written
+waits for that write. So any number of patches of one document can share a commit, without making each other fail. If a
+group is refused, its requests are retried one by one, so that each gets its own result or error.
 
-A request that is prepared again locks the documents that it has read, because a steady writer would change them every
-time. Simple patches of sessions bypass all this, and are applied by the writer.
+A request that is prepared again first locks the documents that it has read, because a steady writer would otherwise
+change them every time. The simple patches that sessions send bypass this module, and are applied by the writer.
 """
 
 from __future__ import annotations
@@ -69,17 +71,17 @@ from pynori.runtime.scheduling.fair_pool import work_for
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.time.clock import Clock
 
-RETRY_TURN_MS: Final = 1_000  # for which the retries of one request may hold up the other patches
+RETRY_TURN_MS: Final = 1_000  # How long the retries of one request may hold up the other patches.
 NOTHING_WRITTEN: Final = (Conflict, BadRequest, OperationFailed, ShardUnavailable, DocumentLocked)
 
 
 class Preparer:
-    """Takes the requests of one database. Belongs to its event loop."""
+    """Prepares and writes the patch requests of one database. Belongs to its event loop."""
 
     def __init__(
         self, database: PreparedDatabase, scripts: Scripts, clock: Clock, value_of: Load = load_nothing
     ) -> None:
-        """value_of: the object under a key of the compare-exchange values."""
+        """`value_of` returns the JSON of the compare-exchange value with a key."""
         self._database = database
         self._patcher = Patcher(database, scripts, value_of)
         self._clock = clock
@@ -87,7 +89,7 @@ class Preparer:
         self._waiting: deque[PatchRequest] = deque()
         self._running: asyncio.Task[None] | None = None
         self._closed = False
-        self._on_its_way: PreparedView | None = None  # what the group that is being written changes
+        self._on_its_way: PreparedView | None = None  # The changes of the group that is being written.
         self.repeated = 0  # how many requests were prepared again because a document had changed
 
     @property
@@ -98,10 +100,11 @@ class Preparer:
     def submit(
         self, commands: Sequence[Command], job: Job | None = None, *, repeats: bool = True, separator: str = "/"
     ) -> asyncio.Future[Results]:
-        """Prepare and write the commands, all or nothing. Gives their results in order.
+        """Prepare and write the commands as one transaction. The future gets their results, in order.
 
-        job: may end the scripts. repeats: if False, a request that loses a race fails with ConcurrencyError at once.
-        separator: like a slash, it asks for a number at the end of the id of a put command. Scripts use the database's.
+        job: cancelling it ends the scripts.
+        repeats: if False, a request that loses a race fails with ConcurrencyError at once.
+        separator: a put whose id ends in it gets a number, as with a slash. Scripts use the database's separator.
         """
         if self._closed:
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
@@ -136,7 +139,7 @@ class Preparer:
                 if group:
                     self._on_its_way = view
                     writing = self._loop.create_task(self._write_group(group, batch))
-                await asyncio.sleep(0)  # a group that writes nothing has waited for nothing
+                await asyncio.sleep(0)  # Yield to the event loop, since nothing above may have suspended.
                 if writing is not None and not self._waiting:
                     await writing
                     writing, self._on_its_way = None, None
@@ -175,9 +178,9 @@ class Preparer:
             request.resolve(await asyncio.to_thread(request.completed, results, self._database))
 
     async def _prepare_group(self, view: PreparedView) -> tuple[list[PatchRequest], Batch]:
-        """Take waiting requests, prepare them one over the other, and put their simple commands into one batch.
+        """Prepare waiting requests, each on top of the earlier ones, and return them with their combined batch.
 
-        The group ends before a request that has to do with what is being written.
+        The group ends at its limits of time and size, or before a request that depends on an unwritten change.
         """
         group: list[PatchRequest] = []
         batch = Batch()
@@ -194,7 +197,7 @@ class Preparer:
             if group and len(batch) + len(request.commands) > PREPARE_GROUP_COMMANDS_MAX:
                 break
             self._waiting.popleft()
-            if request.future.done():  # nobody waits any more
+            if request.future.done():  # The caller has given up.
                 continue
             # A layer for this request, which is merged into the group's view only if the request joins the group.
             above = PreparedView(view)
@@ -232,7 +235,11 @@ class Preparer:
         return group, batch
 
     def _is_on_its_way(self, view: PreparedView) -> bool:
-        """Whether a view has read or changed what is being written now, or has missed what its group writes."""
+        """Return whether a request has to wait for a pending write before it can be prepared correctly.
+
+        That is so if its view touches a document of the group being written, or has read something that earlier
+        requests of its own group change but that the view cannot show.
+        """
         return view.missed_unwritten or (self._on_its_way is not None and self._on_its_way.meets(view))
 
     async def _run_each(self, group: list[PatchRequest], refusal: PynoriError) -> None:
@@ -278,12 +285,15 @@ class Preparer:
                 raise
 
     async def _prepare_locked(self, request: PatchRequest) -> Batch:
-        """Return the validated batch of a request. What its last attempt has read cannot change meanwhile."""
+        """Prepare and validate a request while the documents that its last attempt read are locked.
+
+        Return its batch.
+        """
         database = self._database
         lock = Lock.of_keys(request.rested_on, Holder.PATCH)
         await database.locks.acquire(lock)
         try:
-            await database.finish_writes()  # those that came before the lock
+            await database.finish_writes()  # Let the writes finish that were submitted before the lock.
             request.clear()
             await self._prepare(request, PreparedView())
             batch = await gil.run(request.is_large, partial(batch_of, [request]))
@@ -330,7 +340,10 @@ class Preparer:
             request.rested_on = view.rested_on
 
     async def _prepare_commands(self, request: PatchRequest, view: PreparedView) -> None:
-        """Each command that reads gets a new snapshot. With an older one, a long request would lose more races."""
+        """Prepare each command of a request in turn.
+
+        Each command that reads gets a new snapshot. With an older one, a long request would lose more races.
+        """
         turn_ms = self._clock.monotonic_ms() + PREPARE_TURN_MS
         for command in request.commands:
             if self._clock.monotonic_ms() > turn_ms:

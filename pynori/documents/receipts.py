@@ -1,9 +1,12 @@
-"""Receipts make a write with a request id apply exactly once, and let a repeated request get its results.
+"""Receipts make a write with a request id apply exactly once, and let a repeated request get the same results.
 
-A request id names the one instance that may apply it, and that instance's last etag when the id was made. The writer
-stores the results under the id in the same commit, and refuses an id that it has. Links between instances carry the
-receipts with their transactions. So any instance that has the receipt can repeat the results, and the named instance
-can *void* an id that it has not applied: it then never will. TABLES.md has the format.
+A client that has lost a response can send the write again with the same request id. That id names the one instance that
+may apply the write, and that instance's last etag when the id was made. The writer stores the results (the *receipt*)
+under the id in the same commit as the write, and refuses an id that it already has.
+
+Replication carries each receipt along with its transaction, so any instance that has it can repeat the results. The
+named instance can also *void* an id that it has not applied, which guarantees that it never will. TABLES.md has the
+format.
 """
 
 from __future__ import annotations
@@ -39,7 +42,7 @@ _VECTOR_ENTRY_SIZE_BYTES, _VECTOR_ENTRIES_MAX = 28, 255
 
 
 def ticket(node_tag: str, database_id: str, last_etag: int) -> str:
-    """The beginning of a request id for an instance. A client adds 32 random hexadecimal digits."""
+    """Return the prefix of request ids for an instance. A client completes it with 32 random hexadecimal digits."""
     return f"{node_tag}.{database_id.translate(_IN_URL)}.{last_etag:016x}"
 
 
@@ -49,7 +52,7 @@ class RequestId:
 
     node_tag: str
     instance: str
-    name: bytes  # of its receipt
+    name: bytes  # The name under which its receipt is stored: the etag, then the random part.
 
     @classmethod
     def parse(cls, text: str) -> RequestId:
@@ -132,7 +135,7 @@ def _add_own(batch: Batch, name: bytes, count: int, body: bytes) -> None:
 
 
 def voiding(name: bytes) -> Batch:
-    """The batch that voids a request id. The writer refuses it if the id is used or has expired: InvalidArgument."""
+    """Return the batch that voids a request id. Writing it raises InvalidArgument if the id is used or has expired."""
     batch = Batch()
     _add_own(batch, name, 0, VOID)
     return batch
@@ -166,7 +169,10 @@ def has_expired(snapshot: DocumentSnapshot, name: bytes) -> bool:
 def results_in(
     receipt: bytes, digest: int, read: Callable[[str], StoredDocument | None]
 ) -> list[CommandResult | PatchResult] | None:
-    """The results of the request; None: they were too large to keep. Raises: InvalidArgument, Corrupt."""
+    """Decode the results in a receipt, or return None if they were too large to keep.
+
+    Raises InvalidArgument if `digest` shows that the id was used for another request, and Corrupt for damage.
+    """
     try:
         stored_digest, count, outline_size = _HEAD.unpack_from(receipt)
         if stored_digest != digest:
@@ -231,6 +237,6 @@ def outgoing(snapshot: DocumentSnapshot, since: int, until: int) -> bytes:
 
 
 def add_arrived(batch: Batch, receipts: bytes) -> None:
-    """Add what `outgoing` gave at another instance. The writer checks it."""
+    """Add to a batch the receipts that `outgoing` returned on another instance. The writer validates them."""
     if receipts:
         add_receipts(batch, _ARRIVED + receipts)

@@ -1,8 +1,9 @@
-"""One request: the commands of a transaction become commands that the writer knows.
+"""Prepares one request: turns its commands, including patches, into the *simple* commands that the writer can run.
 
-A patch runs its script over a view of the database, and becomes a put or a delete, beside what the script writes. What
-the request has read must be the same when it is written. So a put or delete states the change vector that was read, and
-a document that is only read gets a check.
+A patch runs its script against a view of the database (`view.py`), and becomes a put, together with whatever else the
+script writes. The documents that the request has read must be unchanged when it is written. So each put or delete
+expects the change vector that was read, and a document that was only read gets a check command. `prepare.py` schedules
+the requests, and repeats those whose expectations fail.
 """
 
 from __future__ import annotations
@@ -75,7 +76,7 @@ class PatchRequest:
     # The id and the change vector of each document that was read, by the key of the id.
     rested_on: dict[bytes, tuple[str, str]] = field(default_factory=dict)
     job: Job | None = None  # ends the scripts when it is cancelled
-    tries_left: int = 1  # of preparing it again on its own, after another write has come in between
+    tries_left: int = 1  # How often it may still be prepared again after losing a race.
     separator: str = "/"  # like a slash, it asks for a number at the end of the id of a put command
 
     def clear(self) -> None:
@@ -96,7 +97,7 @@ class PatchRequest:
         self.resolve(self.completed(results, database))
 
     def completed(self, results: Sequence[CommandResult], database: PreparedDatabase | None) -> Results:
-        """The result of each command. Any thread may ask."""
+        """Return the result of each command, given those of the simple commands. Any thread may call this."""
         for patch, position in self.written:
             patch.complete(results[position], None if database is None else database.get)
         return [results[result] if isinstance(result, int) else result for result in self.results]
@@ -175,7 +176,10 @@ class Patcher:
     async def _call(
         self, script: PatchScript, document: bytes, id: str, view: PreparedView, load: Load, job: Job | None
     ) -> ScriptOutcome:
-        """Run the script, again with higher numbers while an id that it makes is taken. Raises JavaScriptError."""
+        """Run the script, and again with higher numbers while an id that it generates is taken.
+
+        Raises JavaScriptError.
+        """
         step = 1
         for _ in range(IDENTITY_TRIES_MAX):
             number = max(self._database.last_etag, self._last_number) + step
@@ -228,7 +232,7 @@ class Patcher:
 def run_steps(script: PatchScript, found: ViewedDocument) -> bytes:
     """Apply a simple script natively to a small, stored document. Return b"" if that needs the script engine."""
     if len(found.json) + len(script.arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or not found.last_modified:
-        return b""  # one that is not stored yet lacks its id in the metadata
+        return b""  # A document that is not stored yet lacks its id in the metadata.
     steps = script.steps()
     return b"" if steps is None else steps.run(found.json, script.arguments)
 
@@ -247,11 +251,11 @@ def write_patched(request: PatchRequest, view: PreparedView, command: PatchComma
             )
         elif change.kind == "del":
             write(request, view, DeleteCommand(change.id, change.expected_change_vector))
-            if is_own:  # it is gone, whatever the script did to it besides
+            if is_own:  # The script has deleted the document, which overrides its other changes.
                 result.document = None
         else:
             if is_own and result.document is not None and view.find(change.id) is None:
-                write(request, view, PutCommand(result.id, result.document))  # it has to exist first
+                write(request, view, PutCommand(result.id, result.document))  # An extension needs a document.
             position = write(request, view, ordered(change), is_from_script=True)
             extended = position if is_own else extended
     if result.document is None:
@@ -284,7 +288,7 @@ def write(
     *,
     is_from_script: bool = False,
 ) -> int:
-    """Add a simple command to a request; returns its position. It expects the change vector that was read."""
+    """Add a simple command to a request, with the checks for what was read before it. Return its position."""
     if not isinstance(command, PutCommand):
         for guard in counter_guards(view, command, is_from_script):
             _add(request, view, guard)

@@ -1,6 +1,7 @@
-"""Work over many revisions: revert documents, enforce the rules, delete revisions, empty the bin.
+"""Operations on many revisions: reverting documents, enforcing the retention rules, and deleting revisions.
 
-Each goes in steps of one transaction, between which other writes pass. A step is planned in a thread, on one snapshot.
+The long ones work in steps, so that other writes can run in between. Each step is planned in a thread, on one snapshot,
+and then written. A *head* is a revision without its JSON. The *bin* holds the histories of deleted documents.
 """
 
 from __future__ import annotations
@@ -66,6 +67,7 @@ class Tally:
 
 
 async def _read(database: Database, read: Callable[[DocumentSnapshot], Found]) -> Found:
+    """Run a function on a new snapshot, in a thread."""
     with closing(database.snapshot()) as snapshot:
         return await asyncio.to_thread(with_our_errors(read), snapshot)
 
@@ -73,7 +75,7 @@ async def _read(database: Database, read: Callable[[DocumentSnapshot], Found]) -
 async def _newest_heads(
     database: Database, collections: Collection[str], tally: Tally
 ) -> AsyncIterator[list[StreamItem]]:
-    """The newest revision of each document in some collections, or in all; some documents at a time."""
+    """Yield, in batches, the newest revision of each document in the collections, or in all if none is given."""
     keys = set(map(key_of, collections))
     after = ""
 
@@ -112,9 +114,10 @@ async def enforce(
 
 
 async def delete_chosen(database: Database, id: str, is_chosen: Callable[[StreamItem], bool], spared: int = 0) -> int:
-    """Delete some revisions of a document, oldest first; returns their number.
+    """Delete the revisions of a document for which `is_chosen` is true, oldest first, and return their number.
 
-    spared: flags of revisions that stay. Deletions behind such a one stay too, so that the bin still shows it.
+    A revision with one of the flags in `spared` is kept. So are the revisions that record a later deletion of the
+    document, so that the bin still lists it.
     """
     total, first = 0, b""
 
@@ -187,7 +190,7 @@ async def plan_revert(
 
 
 async def write_revert(database: Database, plan: Callable[[], Awaitable[Batch]]) -> None:
-    """A plan holds for the versions that it has read, so it is made again when another write has come between."""
+    """Write the batch that `plan` returns, and plan again if another write has changed what it read."""
     for _ in range(limits.PREPARE_TRIES_MAX):
         with suppress(ConcurrencyError):
             await database.submit(await plan())
@@ -201,7 +204,10 @@ async def write_revert(database: Database, plan: Callable[[], Awaitable[Batch]])
 async def revert_all(
     database: Database, rules: RevisionRules, moment: int, collections: Collection[str], tally: Tally
 ) -> AsyncIterator[None]:
-    """Make documents what they were at a moment, in ticks; those that change meanwhile stay. Yields after each step."""
+    """Revert documents to their state at `moment`, in ticks. Yields after each step.
+
+    Documents that change while this runs are left alone, with a warning in `tally`.
+    """
     if database.neighbours is not None:  # other shards may have their parts of a batch already
         await database.neighbours.wait_for_parts(database.next_timestamp())
     last_etag = database.last_etag
@@ -238,7 +244,10 @@ async def revert_all(
 def _why_left(
     snapshot: DocumentSnapshot, rules: RevisionRules, newest: StreamItem, target: StreamItem | None, last_etag: int
 ) -> str:
-    """Why a document is not reverted; "": it is. Without a target it is deleted, so its history has to be whole."""
+    """Return why a document cannot be reverted, or "" if it can.
+
+    Without a `target` revision it would be deleted. That is safe only if its history goes back to its creation.
+    """
     rule = rules.of(newest.collection)
     if rule is None or not rule.enabled:
         return "its collection keeps no revisions"
@@ -253,7 +262,10 @@ def _why_left(
 
 
 def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: StreamItem | None, moment: int = 0) -> None:
-    """The commands that bring back content, attachments and counters; for None or a deletion, that delete."""
+    """Add the commands that restore a revision's content, attachments and counters.
+
+    If `target` is None or records a deletion, the document is deleted instead.
+    """
     batch.flags = Flag.REVERTED
     present = snapshot.get(id)
     if target is None or is_deletion(target):
@@ -270,11 +282,12 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
     metadata.pop("@timeseries-snapshot", None)
     counters = msgspec.json.decode(metadata.pop("@counters-snapshot", b"{}"), type=dict[str, int])
     carried: list[ExtensionCommand] = []
-    if not target.item_flags & Flag.CONFLICTED:  # a version of a conflict does not say what the document carried
+    if not target.item_flags & Flag.CONFLICTED:  # A conflict's revision does not list the document's extensions.
         carried += _attachment_changes(id, b"{}" if present is None else present.json, json)
         carried += _counter_changes(id, snapshot.extensions(Kind.COUNTER, id) if present else [], counters, moment)
     if carried:
-        # They need a document, and only the last put may make a revision: more would push the history out.
+        # Extension commands need an existing document, so put a stub first. Only the final put may create a revision,
+        # because more would push older ones out of the history.
         batch.flags = Flag.INTERIM
         batch.put(target.id, msgspec.json.encode({"@metadata": metadata}))
         for command in carried:
@@ -291,7 +304,11 @@ def _attachment_changes(id: str, present_json: bytes, wanted_json: bytes) -> lis
 
 
 def _counter_changes(id: str, rows: list[StreamItem], wanted: dict[str, int], moment: int) -> list[ExtensionCommand]:
-    """Increments make no revision, so a counter that has not changed since the moment keeps its value."""
+    """Return the command that restores the counters to `wanted`, if any differ.
+
+    An increment creates no revision, so the revision's value may be older than `moment`. A counter that has not changed
+    since `moment` therefore keeps its current value.
+    """
     changed_at = {Counter.of(row).name: moment_ticks(row.last_modified, "a counter's time") for row in rows}
     changes = [(CounterAction.DELETE, name, 0) for name in changed_at if name not in wanted]
     changes += [(CounterAction.PUT, name, value) for name, value in wanted.items()]

@@ -1,7 +1,8 @@
-"""Revisions: the kept versions of documents. This module reads them, and makes their rules and commands.
+"""Revisions are the earlier versions that are kept of a document. This module reads them, and builds their commands.
 
-The engine's writer makes and limits revisions (`writer/revisions.pyx`). EXTENSIONS.md has the formats. A *head* is a
-revision that was read without its JSON.
+The engine's writer creates and purges revisions by the rules that it is given (`writer/revisions.pyx`). A revision is a
+row whose *name* begins with its time, so a document's revisions are sorted by time. A *head* is a revision that was
+read without its JSON. EXTENSIONS.md has the formats.
 """
 
 from __future__ import annotations
@@ -120,7 +121,7 @@ def is_deletion(revision: StreamItem) -> bool:
 
 
 def history(snapshot: DocumentSnapshot, id: str, start: int = 0, before: int = NO_LIMIT) -> Iterator[StreamItem]:
-    """The heads of a document's revisions, newest first. before: ticks; later ones are left out."""
+    """Yield the heads of a document's revisions, newest first, skipping `start` and those later than `before` ticks."""
     first, count = _last_name_until(before), 1
     while heads := snapshot.extensions(
         Kind.REVISION, id, first=first, descending=True, start=start, count=count, bodies=False

@@ -1,6 +1,7 @@
-"""Lists the stored documents of a collection that do not fit a schema.
+"""Produces the report that lists the stored documents of a collection which do not fit a schema.
 
-The schema may come from any reader, so only the child process compiles and applies it.
+Any user with read access may send the schema, and a bad one can take very long to apply. So it is compiled and applied
+only in a child process.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ class SchemaScan:
     """One report. It reads the collection in the order of etags, on a new snapshot for each step."""
 
     def __init__(self, database: Database, order: dict[str, Any]) -> None:
-        """Raises InvalidArgument for an order that is no ReportOrder."""
+        """Parse `order`, the body of the request. Raises InvalidArgument if it is not a valid ReportOrder."""
         try:
             self.order = msgspec.convert(order, ReportOrder, strict=False)
         except msgspec.ValidationError as error:

@@ -1,7 +1,10 @@
-"""The reads and writes of scripts on attachments, counters and time series: two tables, by the topics of `pynori/js`.
+"""Implements the functions with which scripts read and change attachments, counters and time series.
 
-A script can bend the functions that note these, so values of a wrong form are its error.
-The times of a script are milliseconds since 1970.
+A script's read arrives as a *question*, and its write as an *order*. Each is a topic with JSON arguments, which the
+JavaScript side (`pynori/js`) has encoded. ANSWERS and ORDERS map the topics to their implementations.
+
+A script can tamper with the functions that encode these, so malformed arguments are reported as the script's error.
+Scripts give times in milliseconds since 1970.
 """
 
 from __future__ import annotations
@@ -79,14 +82,17 @@ ORDERS: dict[str, Callable[..., ExtensionCommand]] = {
 
 @with_our_errors
 def answer(snapshot: DocumentSnapshot, question: str, answers: Answers = ANSWERS) -> bytes:
-    """The JSON for what a script loads under a name that begins with QUESTION. Raises: PynoriError."""
+    """Return the JSON result of a script's question, which is a load whose name begins with QUESTION.
+
+    Raises: PynoriError.
+    """
     with _wrong_values():
         topic, *values = msgspec.json.decode(question.removeprefix(QUESTION))
         return msgspec.json.encode(answers[topic](snapshot, *values))
 
 
 def ordered(write: Write) -> ExtensionCommand:
-    """The command for a write that is neither a put nor a deletion. Raises: PynoriError."""
+    """Return the command for a script's write to an extension. Raises: PynoriError."""
     with _wrong_values():
         return ORDERS[write.kind](write.id, *msgspec.json.decode(write.body))
 

@@ -1,11 +1,12 @@
-"""Serves what the script of one patch reads: documents through its view, and their counters and other extensions.
+"""Serves the reads of one patch script: documents through the request's view, and their counters and other extensions.
 
-A counter changes without its document, so the document's change vector does not guard it. A request that reads a
-counter and changes or deletes it gets a guard: a command that expects the value that was read. One that only reads it
-gets none, since a stream of increments could then refuse the patch without end.
+A counter changes without its document, so checking the document's change vector does not detect that. A request that
+reads a counter and also changes or deletes it therefore gets a *guard*: a command that expects the value that was read.
+A request that only reads the counter gets none, since a stream of increments could then make the patch fail forever.
 
-A document that another request has changed gets its change vector and time only when it is written. It is marked for
-the prelude, which reports any read of them. The request is then prepared again after that write.
+A document that an earlier request of the group has changed gets its change vector and time only when it is written. Its
+JSON is given a mark, which makes the script's runtime (`prelude.js`) report any read of those fields. The request is
+then prepared again after that write.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ _members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def shortened(json: bytes) -> msgspec.Raw:
-    """A small document as it is; of a large one the beginning of its first members, marked `@shortened`."""
+    """Return a small document unchanged, and of a large one the start of its first members, marked `@shortened`."""
     if len(json) <= WHOLE_SIZE_BYTES_MAX:
         return msgspec.Raw(json)
     members, size_bytes = _members(json), 0
@@ -31,7 +31,7 @@ def shortened(json: bytes) -> msgspec.Raw:
 
 
 def _beginning(value: memoryview) -> bytes:
-    """Valid JSON: the value up to its last whole item, or into a string, with the open brackets closed."""
+    """Truncate a JSON value after a whole item or inside a string, and close its brackets so that it stays valid."""
     if len(value) <= VALUE_SIZE_BYTES_MAX or value[0] not in b'"[{':
         return bytes(value)
     text = bytes(value[:VALUE_SIZE_BYTES_MAX])

@@ -1,12 +1,12 @@
-"""Expiration, refresh and archival: a document expires, is refreshed or is archived as its metadata says.
+"""Expiration, refresh and archival, which delete, rewrite or archive a document at a date given in its metadata.
 
-The writer knows nothing of these rules. A sweep reads the documents that are new since the last one, and writes a
-*note* for each that has a due date. Notes are internal rows that are sorted by that date. Then the sweep takes the
-notes that are due.
+The writer knows nothing of these three *rules*. A periodic *sweep* first reads the documents that have changed since
+the last one, and writes a *note* for each that has a due date. Notes are internal rows that are sorted by that date.
+The sweep then reads the notes that are due, and applies the rule to their documents.
 
-A note is only a hint: the document's metadata decides, and the write states the change vector that was read. So a
-document whose date was postponed stays. In case another instance has postponed it, the deletion is marked as an expiry,
-and loses against that write when replication brings the two together.
+A note is only a hint. The document's current metadata decides, and the write expects the change vector that was read,
+so a document whose date was postponed stays. Another instance may have postponed it too. The deletion is therefore
+flagged as an expiry, which loses against a concurrent write when replication brings the two together.
 """
 
 from __future__ import annotations

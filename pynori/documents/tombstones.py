@@ -1,8 +1,9 @@
-"""Drops tombstones in the background, in small steps, once nobody needs to hear of the deletions.
+"""Purges tombstones in the background, in small steps, once no reader needs them any more.
 
-Replication, ETL, indexes and compactions read the item stream and must see every deletion. Each of them holds the etag
-up to which it has read. Tombstones are dropped up to the lowest etag that is held, but never the newest item. With them
-go the departures of ids that were deleted in one collection and made again in another.
+A tombstone records the deletion of a document. Replication, ETL, indexes and compactions read the item stream, and must
+see every deletion. Each of them therefore *holds* the etag up to which it has read. Tombstones are purged up to the
+lowest held etag, except for the newest item of the database. The same purge removes *departures*, the records of ids
+that were deleted from one collection and reused in another.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ class TombstoneCleaner:
         self._name = name
         self._submit = submit
         self._held: dict[str, int] = {}
-        self._until: dict[int, int] = {}  # by the minute of the loop's clock at which it ends, an etag that is held
+        self._until: dict[int, int] = {}  # Temporary holds: the etag, by the minute of loop time at which it ends.
         self._task: asyncio.Task[None] | None = None
         # Called before a purge. It returns the etag up to which no pending write has to find a tombstone.
         self.settle: Callable[[], Awaitable[int]] | None = None

@@ -1,6 +1,8 @@
-"""A whole database on its way into another, in the frames of replication: items keep their versions and times.
+"""Copies a whole database into another one, so that all items keep their change vectors and times.
 
-The contents of attachments follow the items that name them, so the target does not sweep them away.
+The source is read in *parcels*, each of which wraps a replication frame. The client that drives the copy fetches a
+parcel from the source and stores it in the target. It then does the same for the chunks of the attachment contents that
+the parcel refers to. The contents come second because the target would delete a content that nothing refers to yet.
 """
 
 from __future__ import annotations
@@ -45,15 +47,15 @@ class Parcel(msgspec.Struct):
     last_etag: int = 0
     is_last: bool = False
     contents: bytes = b""  # digest and size of each content that the frame names
-    chunks: list[bytes] = []  # each behind its name
-    # In the last one: what the source has seen, and by HiLo tag the highest number that it has given away.
+    chunks: list[bytes] = []  # Each chunk is preceded by its digest and its number.
+    # Only in the last parcel: the source's change vector, and the highest number handed out for each HiLo tag.
     vector: str = ""
     numbers: dict[str, Annotated[int, msgspec.Meta(ge=0)]] = {}
 
 
 @with_our_errors
 def parcel_after(store: DocumentStore, etag: int) -> bytes:
-    """The next parcel. Blocks."""
+    """Return the encoded parcel with the items after an etag. Blocks."""
     found = outgoing(store, etag, "", limits.REPLICATION_BATCH_ITEMS_MAX, limits.REPLICATION_BATCH_SIZE_BYTES_MAX)
     parcel = Parcel(format_database_id(store.database_id), found.frame, found.last_etag, found.ended, found.contents)
     if found.ended:
@@ -63,9 +65,9 @@ def parcel_after(store: DocumentStore, etag: int) -> bytes:
 
 
 def given_numbers(store: DocumentStore, collections: Iterable[str] = ()) -> dict[str, int]:
-    """By the HiLo tag of each collection, the highest number that this instance has given away.
+    """Return the highest number that this instance has handed out for the HiLo tag of each collection.
 
-    collections: further ones, which other shards have.
+    `collections` adds collections that only other shards have.
     """
     tags = {id_prefix(name)[:-1] for name in (*collections, *(name for name, _, _, _ in store.collections()))}
     fitting = (tag for tag in tags if len((POSITION_PREFIX + tag).encode()) <= limits.COLLECTION_NAME_SIZE_MAX)
@@ -73,7 +75,7 @@ def given_numbers(store: DocumentStore, collections: Iterable[str] = ()) -> dict
 
 
 def chunk_names(parcel: Parcel) -> Iterator[list[bytes]]:
-    """The chunks that the items of a parcel need, as many at a time as fit another parcel."""
+    """Yield the names of the chunks that a parcel's items need, in lists that each fit into one parcel."""
     names: list[bytes] = []
     size_bytes = 0
     for content in map(Content._make, dict.fromkeys(CONTENT_NAME.iter_unpack(parcel.contents))):
@@ -89,7 +91,10 @@ def chunk_names(parcel: Parcel) -> Iterator[list[bytes]]:
 
 @with_our_errors
 def parcel_of_chunks(store: DocumentStore, names: bytes) -> bytes:
-    """names: one step of `chunk_names`, joined. Those of deleted attachments are left out. Blocks. Raises: Corrupt."""
+    """Return an encoded parcel with some chunks. `names` is one list from `chunk_names`, concatenated.
+
+    The chunks of attachments that have been deleted since are left out. Blocks. Raises: Corrupt.
+    """
     if len(names) % CHUNK_NAME.size or len(names) > CHUNK_NAME.size * limits.REPLICATION_BATCH_ITEMS_MAX:
         raise InvalidArgument(f"the chunk names of a batch of items have an invalid size, {len(names)} bytes")
     parcel, size_bytes = Parcel(format_database_id(store.database_id)), 0
@@ -106,7 +111,7 @@ def parcel_of_chunks(store: DocumentStore, names: bytes) -> bytes:
 
 
 def read_parcel(data: bytes) -> Parcel:
-    """Raises: InvalidArgument."""
+    """Decode a parcel. Raises InvalidArgument if it is malformed."""
     try:
         return msgspec.msgpack.decode(data, type=Parcel)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

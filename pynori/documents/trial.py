@@ -1,4 +1,8 @@
-"""Has the writer execute a batch and roll it back, so that no condition of a write is implemented twice."""
+"""Tests whether a batch would succeed, by having the writer execute it and roll it back.
+
+The batch gets a last command that always fails. If that is the one which is refused, all the others have passed. The
+conditions of a write thus need no second implementation outside the writer.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +12,7 @@ from pynori.errors import InvalidArgument
 
 
 async def try_batch(database: Database, batch: Batch) -> None:
-    """Raise what the writer would raise for a batch, after all writes that it has now. The batch is used up."""
+    """Raise the error that writing a batch would raise after all pending writes. The batch cannot be reused."""
     batch.extend(Kind.NOTE, "trial", b"", grows=False)  # the writer always refuses this last command
     last_position = len(batch) - 1
     try:

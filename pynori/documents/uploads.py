@@ -1,8 +1,8 @@
-"""Takes in the contents of attachments, in bounded memory.
+"""Receives the contents of attachments as streams, in bounded memory.
 
-The hash of a content is known only at its end. Until then its bytes wait in a file without a name beside the database.
-So a stream that breaks off leaves nothing, and a content that is stored already is not written again. Small contents
-stay in memory, and travel in the command that names them.
+A content is stored under its hash, which is known only once all of it has arrived. Until then its bytes are kept in an
+unnamed temporary file beside the database. A stream that breaks off thus leaves nothing behind, and a content that is
+already stored is not written again. A small content stays in memory, and travels *inline* in its attachment's command.
 """
 
 from __future__ import annotations
@@ -25,30 +25,33 @@ class Upload(NamedTuple):
     """A content that has arrived."""
 
     content: Content
-    inline: bytes  # all of it; b"": `Uploads.store` writes it
+    inline: bytes  # The whole content, or b"" if `Uploads.store` writes it separately.
 
     @classmethod
     def of(cls, data: bytes) -> Upload:
-        """A content of at most one chunk."""
+        """Return an inline upload. The data must fit into one chunk."""
         hasher = new_hasher()
         hasher.update(data)
         return cls(Content(hasher.digest(), len(data)), data)
 
 
 def check_size(size_bytes: int) -> None:
-    """Raises: PayloadTooLarge."""
+    """Raise PayloadTooLarge if an attachment of this size is not allowed."""
     if size_bytes > limits.ATTACHMENT_SIZE_BYTES_MAX:
         limit = f"ATTACHMENT_SIZE_BYTES_MAX ({limits.ATTACHMENT_SIZE_BYTES_MAX})"
         raise PayloadTooLarge(f"the attachment is larger than {limit}")
 
 
 class Uploads:
-    """The contents for one transaction, one after the other. Close it when the transaction is written."""
+    """Receives the contents for one transaction, one after the other. Close it after the transaction is written."""
 
     def __init__(
         self, contents: Contents, inline_bytes_max: int = limits.UPLOAD_STEP_SIZE_BYTES, *, are_accepted: bool = False
     ) -> None:
-        """inline_bytes_max: of all contents that travel in their commands. are_accepted: by another instance."""
+        """`inline_bytes_max` limits the total size of the inline contents.
+
+        `are_accepted` says that another instance has already stored them, so the database's size limit does not apply.
+        """
         self._are_accepted = are_accepted
         self._contents = contents
         self._inline_bytes_left = inline_bytes_max
@@ -58,7 +61,7 @@ class Uploads:
         self._offsets: dict[Content, int] = {}  # in the file
         # Of the content that is arriving:
         self._hasher = new_hasher()
-        self._waiting = bytearray()  # neither hashed nor in the file
+        self._waiting = bytearray()  # The bytes that are not yet hashed or written to the file.
         self.size_bytes = 0
 
     def close(self) -> None:
@@ -94,7 +97,10 @@ class Uploads:
         return upload
 
     async def store(self) -> None:
-        """Write those contents of the file that the database lacks, and hold all of them. Raises: PynoriError."""
+        """Write the contents from the temporary file that the database lacks. Raises: PynoriError.
+
+        Until `close`, all of the file's contents are protected from being deleted as unused.
+        """
         if not self._offsets:
             return
         self._holds.enter_context(self._contents.held(self._offsets))
@@ -105,7 +111,7 @@ class Uploads:
             await (database.submit_accepted if self._are_accepted else database.submit)(batch)
             steps += 1
             if steps % limits.UPLOAD_CHECKPOINT_STEPS == 0:
-                await asyncio.to_thread(database.checkpoint)  # changed pages stay in memory until one
+                await asyncio.to_thread(database.checkpoint)  # Changed pages stay in memory until a checkpoint.
 
     async def _spool(self) -> None:
         if reason := self._contents.database.admission.growth_refused:

@@ -1,10 +1,11 @@
-"""Applies the schemas of collections to batches.
+"""Validates the documents of a batch against the JSON schemas of their collections.
 
-The engine's writer calls `validate` for every batch with a put that a schema covers, whoever has made it. A caller
-on an event loop first asks `is_quick`. If not, it awaits `validate_in_background` and has the writer skip its call.
+The engine's writer calls `validate` for every batch that puts a document into a collection with a schema. That call may
+block, so code on an event loop first asks `is_quick`. If the batch is not quick, the code awaits
+`validate_in_background`, and tells the writer to skip its own call.
 
-The library holds the GIL. So in any thread, a document is validated in this process only if `Schema.duration_us` bounds
-its time, and otherwise in the child.
+The validation library holds the GIL, so even a thread would stall the server. A document is therefore validated in this
+process only if `Schema.duration_us` shows that it is fast, and otherwise in a child process.
 """
 
 from __future__ import annotations

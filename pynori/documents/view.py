@@ -1,8 +1,11 @@
-"""The database with changes that are prepared and not written yet.
+"""A view of the database that includes changes which are prepared, but not yet written.
 
-A `PreparedView` lies over the database, or over another view. It notes what is read through it, so that a write can
-state the change vectors that it expects. All reads of a patch come from one snapshot: a script that writes nothing,
-or that throws, is never checked by the writer, and must still not see part of a transaction.
+While patches are prepared (`prepare.py`), each must see the changes of those before it. A `PreparedView` is a layer of
+such changes over the database, or over another view: each request has its own, above that of its group. A view also
+records the documents read through it (`rested_on`), so that the write can expect their change vectors.
+
+All reads of one patch come from one snapshot. The writer never checks a script that writes nothing or that throws, and
+such a script must still not see half of a transaction.
 """
 
 from __future__ import annotations
@@ -124,7 +127,7 @@ class PreparedView:
         return len(self._changed)
 
     def find(self, id: str) -> ViewedDocument | None:
-        """The document of an id, with all changes. The request expects it to be the same when it is written."""
+        """Return a document with all prepared changes, or None. A read from the database is recorded in `rested_on`."""
         id_key = key(id)
         view: PreparedView | None = self
         while view is not None:
@@ -155,9 +158,9 @@ class PreparedView:
         try:
             return self.find(id)
         except (DocumentConflict, WrongShard):
-            raise  # null would say that it does not exist
+            raise  # Returning None would tell the script that the document does not exist.
         except (EngineError, PynoriError):
-            return None  # no id can be like this
+            return None  # The id is invalid.
 
     def load(self, id: str) -> bytes | None:
         """Return the JSON of a document for a script, or None if it is missing or the id is invalid."""
@@ -179,15 +182,17 @@ class PreparedView:
         return overlaid(document.json, document.id, "", replaced.flags, now, lists)
 
     def expected(self, id: str) -> str | None:
-        """The change vector that the next write of a document states.
+        """Return the change vector that the next write of a document must expect.
 
-        None when the document was not read, or when it is checked or changed here already.
+        Return None if the document was not read, or if a check or an earlier write already covers it.
         """
         rested = self._unchecked.get(key(id))
         return None if rested is None or self._is_changed(key(id)) else rested[1]
 
     def change(self, id: str, body: bytes | None, *, has_metadata: bool = False) -> None:
-        """Note the new body of a document; None: it is deleted. has_metadata: it was made of the stored JSON."""
+        """Record a document's new body, or its deletion for None. `has_metadata`: the body derives from the stored
+        JSON.
+        """
         id_key = key(id)
         if body is None or self._is_deleted_by_prefix(id_key):
             self._extensions[id_key] = [None]

@@ -1,9 +1,11 @@
-"""Pages of changes behind a position, which holds on every instance of a database.
+"""Returns pages of a database's changes for a watch, with positions that stay valid on every instance.
 
-A position is `ID|ETAG|VECTOR`: the instance, how far its item stream has been read, and what the reader has seen of all
-instances. On another instance the reader begins where the vector says, and skips what the vector covers until it has
-caught up; such a position ends with `|skips`. Later it skips nothing, for a resolved conflict is new although its
-vector is not.
+A position is `ID|ETAG|VECTOR`: the instance that issued it, how far that instance's item stream has been read, and a
+change vector of what the reader has seen from the other instances.
+
+Etags differ between instances. After a failover, the reader therefore starts at the new instance's entry in the vector,
+and skips the changes that the vector covers. Such a position ends with `|skips`. Once the reader has caught up, it
+stops skipping, because a resolved conflict is a new change even though its vector is already covered.
 """
 
 from __future__ import annotations
@@ -35,8 +37,11 @@ class Watched(Protocol):
 
 @with_our_errors
 def changes_after(database: Watched, position: str | None, collection: str | None) -> ChangePage:
-    """The next changes. position: "" is the beginning, None is now. Raises: InvalidArgument."""
-    known = counts_of(database.change_vector)  # before the snapshot, which then has all of it
+    """Return the next page of changes. A position of "" means the beginning, and None the present.
+
+    Raises: InvalidArgument.
+    """
+    known = counts_of(database.change_vector)  # Read before the snapshot, which thus contains all of it.
     with closing(database.snapshot()) as snapshot:
         last_etag = snapshot.counts()[2]
         first_etag, seen, skips = (last_etag, known, False) if position is None else _read(position, database.id)
@@ -83,7 +88,7 @@ def _concerns(item: StreamItem | Departure, collection: str | None) -> bool:
 
 
 def _read(position: str, own_id: str) -> tuple[int, Counts, bool]:
-    """The etag behind which this instance goes on, what the reader has seen, and whether that is to be skipped."""
+    """Parse a position into the etag after which this instance continues, the vector seen, and whether to skip it."""
     if position == "":
         return 0, {}, False
     try:
@@ -95,5 +100,6 @@ def _read(position: str, own_id: str) -> tuple[int, Counts, bool]:
 
 
 def _ending(seen: Counts, own_id: str, skips: bool) -> str:
+    """Return the part of a position after the etag."""
     vector = ", ".join(f"A:{number}-{id}" for id, number in seen.items() if id != own_id)
     return f"{vector}|{SKIPS}" if skips else vector

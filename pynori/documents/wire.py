@@ -1,4 +1,7 @@
-"""The formats of changes, change vectors and request ids, for both server and Python client. It imports no engine."""
+"""Constants and formats that the server and the Python client share: header fields, change pages and change vectors.
+
+This module does not import the engine.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +13,8 @@ import msgspec
 
 QUERY_KEY = "requestid"  # the URL parameter of a batch that holds its request id
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
-# A request with this header field and the value "true" means its ids as they are, unless they end in "/" or "|".
+# With this header field set to "true", ids that end in the database's separator are taken literally. Only a final "/"
+# or "|" asks for a number.
 LITERAL_IDS_FIELD = "Pynori-Literal-Ids"
 # A request with this header field names a shard, and is refused unless this node serves that shard for all nodes.
 PREFERRED_FIELD = "Pynori-Preferred-Instance"
@@ -23,7 +27,7 @@ SETTLE_KEY = "settle"  # the URL parameter of a checked batch that only asks for
 UNIQUE_PREFIX = "Unique/"  # begins the names of the indexes that declare unique fields
 # The URL parameter of a batch that holds the `unique_mark` of each such index that its client knows of.
 UNIQUE_KEY = "unique"
-# What a node says of a request id. ELSEWHERE: it is stored, and has not been replicated to this node yet.
+# The states that a node reports for a request id. ELSEWHERE: it is stored, but not yet replicated to this node.
 STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
 MSGPACK = "application/msgpack"
 Kind = Literal["put", "delete", "conflict"]

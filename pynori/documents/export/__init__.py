@@ -1,1 +1,5 @@
-"""The lines of an export for what documents carry: their shapes, how they are made, and how they are stored again."""
+"""Exports and imports, as JSON lines, what a database holds besides its current documents.
+
+That is attachments, counters, time series, revisions and versions in conflict. `lines.py` defines the lines,
+`writing.py` produces them, and `storing.py` imports them.
+"""

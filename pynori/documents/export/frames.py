@@ -1,4 +1,8 @@
-"""Adds rows to a batch as if another instance had sent them, so the engine checks all of them."""
+"""Encodes rows as a replication frame, so that an import can add them to a batch as if another instance had sent them.
+
+A *frame* is the binary message in which replication sends rows, which it calls *items*. Unlike an ordinary put, an item
+keeps its own change vector and time. The engine validates every item, as it does for replication.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ def frame_item(
     kind: int, id: str, name: bytes, body: bytes, change_vector: str, collection: str = "", ticks: int = 0,
     flags: int = 0,
 ) -> bytes:  # fmt: skip
-    """One row. Raises: InvalidArgument, and the engine's errors."""
+    """Encode one row as an item of a frame. Raises: InvalidArgument, and the engine's errors."""
     vector = [
         _ENTRY.pack(etag, tag.encode().ljust(4, b"\0")[::-1], database_id)
         for tag, etag, database_id in parse_vector(change_vector)
@@ -40,6 +44,6 @@ def id_of_item(item: bytes) -> str:
 
 
 def add_items(batch: Batch, items: Sequence[bytes]) -> None:
-    """All or none. Raises the engine's errors."""
+    """Add items to a batch as one frame, either all of them or none. Raises the engine's errors."""
     joined = b"".join(items)
     add_frame(batch, _FRAME.pack(b"PIF", 2, len(items), _FRAME.size + len(joined)) + joined)

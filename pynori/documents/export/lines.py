@@ -1,6 +1,7 @@
-"""The shapes of the lines. They hold values, not rows: an import writes them as any client would.
+"""The types of the JSON lines in which an export holds attachments, counters, time series, revisions and conflicts.
 
-Each line begins with `{"@extension":` and has no `@metadata`, which every exported document has.
+A line has plain values instead of the stored row, so that an import can write it as a client would. Each line begins
+with `{"@extension":`. It has no `@metadata`, which distinguishes it from an exported document.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ class Line(msgspec.Struct, tag_field="@extension", rename="pascal"):
 
 
 class ContentLine(Line, tag="Content"):
-    """Some bytes of a content. Its lines stand in order, right before the first line that names it."""
+    """One chunk of an attachment's content. Its chunks come in order, right before the first line that uses it."""
 
     data: bytes
     last: bool
@@ -42,13 +43,13 @@ class SeriesLine(Line, tag="TimeSeries"):
 
 
 class RevisionLine(Line, tag="Revision"):
-    """document: as a read of the revision gives it."""
+    """A revision. `document` is its JSON with metadata, as a read of the revision returns it."""
 
     document: msgspec.Raw
 
 
 class ExpiryLine(Line, tag="TimeSeriesExpiry"):
-    """last: the latest time whose entry retention has deleted."""
+    """Records that retention has deleted the entries of a series up to the timestamp `last`."""
 
     id: str
     name: str
@@ -56,9 +57,10 @@ class ExpiryLine(Line, tag="TimeSeriesExpiry"):
 
 
 class ConflictLine(Line, tag="Conflict"):
-    """A version in conflict; the document of a deletion is null.
+    """One version of a document in conflict. For a deletion, `document` is null.
 
-    One version stands before what the document carries, which needs a document without a conflict. Its rivals follow.
+    Attachments, counters and time series can be added only to a document without a conflict. So one version is exported
+    before them, and the other versions (its *rivals*) after them.
     """
 
     id: str
@@ -71,7 +73,7 @@ class ConflictLine(Line, tag="Conflict"):
 
 
 class ArchivedLine(Line, tag="Archived"):
-    """An import sends it after a document that was exported as archived, since no put can set that flag."""
+    """Marks a document as archived. An import sends it after the document, since a put cannot set that flag."""
 
     id: str
 

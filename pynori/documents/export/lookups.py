@@ -1,4 +1,8 @@
-"""What an import reads of the database into which it writes, whichever shard holds it."""
+"""Lets an import read the database that it writes to, even where another shard holds the document.
+
+In an unsharded database, and for this shard's own ids, these are ordinary reads. Any other read is a call to the shard
+that holds the id, which blocks the calling thread.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ from pynori.errors import with_our_errors
 
 @contextmanager
 def snapshot_with(database: Database, id: str | None) -> Iterator[DocumentSnapshot]:
-    """Yield what reads the rows of one document. None stands for a revision that is known only by its change vector.
+    """Yield a snapshot that can read the rows of a document. Pass None to look up a revision by its change vector.
 
     If another shard holds the document, each read blocks, and sees that shard as it is then.
     """

@@ -1,4 +1,8 @@
-"""Imports the lines of an export that are not documents, such as revisions. Importing a line twice does no harm."""
+"""Imports the lines of an export that are not documents, such as attachments and revisions (`lines.py`).
+
+Each line is its own transaction, so an invalid line is refused alone. Lines are read in steps: the attachment contents
+of a step are stored first, and its transactions are then written concurrently. Importing a line twice does no harm.
+"""
 
 from __future__ import annotations
 
@@ -56,8 +60,9 @@ class _Transaction(NamedTuple):
     """What one line writes."""
 
     batch: Batch
-    contents: list[Content]  # that it names
-    items: list[bytes]  # of a revision or a version in conflict; the batch has them too, but cannot reach another shard
+    contents: list[Content]  # The attachment contents that it refers to, which must be stored already.
+    # The encoded revision or version in conflict. The batch has it too, but cannot carry it to another shard.
+    items: list[bytes]
 
 
 async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[int, str]:
@@ -150,7 +155,7 @@ def _transaction_of(database: Database, line: RowLine) -> _Transaction:
     batch = Batch()
     contents: list[Content] = []
     items: list[bytes] = []
-    batch.flags = Flag.INTERIM  # a revision for each line would push the imported ones out
+    batch.flags = Flag.INTERIM  # Create no revisions, which would push the imported ones out of the history.
     try:
         if isinstance(line, AttachmentLine):
             contents = [Content(line.hash, line.size)]

@@ -1,4 +1,8 @@
-"""Revisions and versions in conflict on their way out of a database and into one, for JSON lines and for dumps."""
+"""Converts revisions and versions in conflict for export and import. JSON lines and RavenDB's dumps both use it.
+
+On export, a version loses the metadata that the server adds. On import, it is encoded as an item of a replication frame
+(`frames.py`), which lets it keep its original time.
+"""
 
 from __future__ import annotations
 
@@ -16,19 +20,22 @@ from pynori.documents.kinds import Flag, Kind
 from pynori.documents.revisions import NAME_SIZE, members_of
 from pynori.errors import InvalidArgument
 
-DOCUMENT, TOMBSTONE, VERSION = 1, 2, 3  # the kinds of rows that are no extensions
+DOCUMENT, TOMBSTONE, VERSION = 1, 2, 3  # The kinds of rows that are not extensions.
 SERVER_OWNED = ("@id", "@change-vector", "@last-modified", "@flags")
 # The words of `@flags` that an imported revision keeps.
 _FLAGS = {
     "HasCounters": Flag.HAS_COUNTERS, "HasTimeSeries": Flag.HAS_SERIES, "Conflicted": Flag.CONFLICTED,
     "Resolved": Flag.RESOLVED, "Reverted": Flag.REVERTED, "ForceCreated": Flag.FORCED, "Archived": Flag.ARCHIVED,
 }  # fmt: skip
-_WORDS_LENGTH_MAX = 1_000  # all words that there are fit
+_WORDS_LENGTH_MAX = 1_000  # Enough for all flags together.
 _IMPORTED = b"import"  # begins the database ids in the change vector of an imported version
 
 
 def with_metadata(json: bytes, changes: Mapping[str, object]) -> bytes:
-    """A document with other metadata; None removes a property. Digits stay. Raises: msgspec.DecodeError."""
+    """Return a document with changed metadata, where None removes a property. Numbers keep their exact digits.
+
+    Raises: msgspec.DecodeError.
+    """
     members = members_of(json)
     metadata = {**members_of(members.pop("@metadata", b"{}")), **changes}
     kept = {name: value for name, value in metadata.items() if value is not None}
@@ -36,7 +43,10 @@ def with_metadata(json: bytes, changes: Mapping[str, object]) -> bytes:
 
 
 def is_archived(json: bytes) -> bool:
-    """Whether an exported document has the flag and the mark. The mark alone may be a property of an application."""
+    """Return whether an exported document has both the flag `Archived` and the metadata `@archived`.
+
+    The metadata alone is not enough, because an application may have set it.
+    """
     if b"Archived" not in json:
         return False
     try:
@@ -55,7 +65,7 @@ def heads_of(snapshot: DocumentSnapshot, kind: int) -> Iterator[StreamItem]:
 
 
 def version_json(snapshot: DocumentSnapshot, head: StreamItem) -> bytes | None:
-    """Of a version in conflict, without what the server adds; None: it is a deletion."""
+    """Return the JSON of a version in conflict without the server's metadata, or None if it is a deletion."""
     if not head.body_size:
         return None
     added = (*SERVER_OWNED, "@attachments", "@counters", "@timeseries")
@@ -65,7 +75,10 @@ def version_json(snapshot: DocumentSnapshot, head: StreamItem) -> bytes | None:
 def revision_item(
     json: bytes, id: str, change_vector: str, ticks: int, collection: str, words: str, has_attachments: bool
 ) -> bytes:
-    """For `add_items`. As one of an old version it goes to all instances, and replaces nothing. words: its `@flags`."""
+    """Encode an imported revision for `add_items`. `words` is its `@flags`.
+
+    It gets the flag FROM_OLD, so it is replicated to all instances and does not replace the current document.
+    """
     if has_attachments:  # the parser of documents would drop their list
         body = blittable_bytes(with_metadata(json, dict.fromkeys(SERVER_OWNED)))
     else:
@@ -90,9 +103,11 @@ def conflict_item(
     collection: str,
     archived: bool = False,
 ) -> bytes:
-    """For `add_items`: a version that replaces the present document, and is in conflict with the other imported ones.
+    """Encode an imported version in conflict for `add_items`.
 
-    Its database ids are replaced by hashes. So a file cannot claim to have seen what a real instance writes later.
+    Its change vector is made to supersede the current document, but to conflict with the other imported versions. The
+    database ids from the file are replaced by hashes, so that a file cannot claim to have seen what a real instance
+    writes later.
     """
     if len(id.encode()) > limits.ID_SIZE_BYTES_MAX:
         raise InvalidArgument("its id is longer than ID_SIZE_BYTES_MAX")

@@ -1,4 +1,7 @@
-"""Produces the lines of an export, from a snapshot of a database or from what a salvage has recovered."""
+"""Produces the lines of an export (`lines.py`), from a snapshot of a database or from a salvage.
+
+A *salvage* (here `wreck`) is what could be recovered from the files of a damaged database.
+"""
 
 from __future__ import annotations
 
@@ -151,7 +154,7 @@ def salvaged_lines(wreck: Salvage) -> Iterator[Line]:
 
 
 def salvage_doubts(wreck: Salvage) -> Iterator[str]:
-    """A sentence for each attachment, counter and time series of `salvaged_lines` that may not be the newest."""
+    """Yield a warning for each salvaged attachment, counter and time series that may not be the latest version."""
     names: dict[Kind, Callable[[bytes], str]] = {
         Kind.ATTACHMENT: lambda body: f"attachment {Attachment.of(body, '').name}",
         Kind.COUNTER: lambda body: f"counter {Counter(body).name}",

@@ -1,4 +1,9 @@
-"""Folds entries into the frames of a period, for queries and rollups. Memory holds the frames of one chunk."""
+"""Aggregates the entries of a time series by period, for queries and rollups.
+
+A *frame* is one interval of the period, such as one hour. For each group of tags, a frame has one *fold* for each value
+column: its first, last, minimum, maximum, sum and count. Entries are processed a chunk at a time, so only the frames of
+one chunk are in memory.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +26,12 @@ def frames_of(
 ) -> Iterator[Frame]:
     """Yield the frames that have entries. Without a period, all entries are in one frame.
 
-    Frames begin by a clock that is `offset_ms` ahead of UTC. `key_of` returns the key of a tag; without it, all entries
-    have the key None. With `keeps`, the folds keep their values for a percentile.
+    offset_ms: frames are aligned to a local time that is this far ahead of UTC.
+    key_of: returns the key of the group for a tag. Without it, all entries have the key None.
+    keeps: the folds keep all their values, which a percentile needs.
 
-    An entry that covers a period of its own cannot be divided. The end of a frame within it moves to its end.
+    A rollup's entry covers a period of its own, and cannot be divided. A frame that would end within it is extended to
+    its end.
     """
     folder = Folder(period, offset_ms, keeps)
     for chunk in chunks:

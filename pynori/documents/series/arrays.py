@@ -18,7 +18,11 @@ from pynori.limits import SERIES_ARRAY_ENTRIES, SERIES_TAG_SIZE_BYTES_MAX, SERIE
 
 
 def append_command(id: str, name: str, times: bytes, values: bytes, tag: str | None) -> ExtensionCommand:
-    """values: a row for each time. The engine checks that times ascend. Raises: InvalidArgument, LimitExceeded."""
+    """Return the command that appends entries given as arrays, all with one tag.
+
+    `values` has one row of doubles for each time. The engine checks that the times ascend. Raises: InvalidArgument,
+    LimitExceeded.
+    """
     change, count, text = SeriesChange(id, name), len(times) // 8, (tag or "").encode()
     if is_incremental(name):
         raise change.refused("an incremental time series takes no appends")
@@ -32,7 +36,8 @@ def append_command(id: str, name: str, times: bytes, values: bytes, tag: str | N
     exponents = values[7::8]
     if (0x7F in exponents or 0xFF in exponents) and any(map(math.isnan, memoryview(values).cast("d"))):
         raise change.refused("values must not contain NaN")
-    # As the engine's `series_pack` lays them out, filled in one byte of all entries at a time.
+    # Lay the entries out as the engine's `series_pack` does. Each slice assignment copies one byte position of all
+    # entries at once, which avoids a Python loop over the entries.
     head = struct.pack("<qBH", 0, width, 0 if tag is None else len(text) + 1)
     entry = head + bytes(8 * width) + text
     packed = bytearray(entry * count)

@@ -1,4 +1,8 @@
-"""Builds the command that changes one time series. `ext/pynori_core/writer/series.pyx` carries it out."""
+"""Builds the command that changes one time series. `ext/pynori_core/writer/series.pyx` carries it out.
+
+A *rollup* is a series named `<series>@<policy>`, in which a policy aggregates another series. An *incremental* series
+has a name that begins with `INC:`. Its values are incremented instead of replaced, and those of all instances add up.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ ROLLUP_WIDTH: Final = 6  # a rollup has first, last, least, greatest, sum and co
 
 
 class Entry(msgspec.Struct, gc=False):
-    """time: in ISO 8601, or as a number. A value may be the text `Infinity`, and None counts as 0."""
+    """One entry of a series. `time` is in ISO 8601 or a number. A value may be "Infinity", and None counts as 0."""
 
     time: str | int
     values: tuple[float | str | None, ...]
@@ -39,7 +43,7 @@ class SeriesChange:
     __slots__ = ("_deletes", "_grows", "_id", "_name", "_parts")
 
     def __init__(self, id: str, name: str, *, by_policy: bool = False) -> None:
-        """by_policy: only a policy may create a rollup."""
+        """Set `by_policy` to allow the creation of a rollup, which ordinary clients may not do."""
         self._id = id
         self._name = name
         self._grows = False
@@ -53,7 +57,10 @@ class SeriesChange:
         return self._add(APPEND, entries)
 
     def append_sent(self, json: bytes, per_ms: int = 0, origin: int = 0) -> bool:
-        """The short cut of `append` for many entries, as `pack_sent_entries` takes them; False: it does not apply."""
+        """The fast path of `append`, for many entries in a client's JSON. Return False if it does not apply.
+
+        `pack_sent_entries` describes the arguments.
+        """
         if len(json) < SENT_SIZE_BYTES_MIN or is_incremental(self._name):
             return False
         packed = pack_sent_entries(json, SERIES_VALUES_MAX, per_ms, origin)
@@ -62,7 +69,7 @@ class SeriesChange:
         return packed is not None
 
     def append_packed(self, packed: bytes) -> Self:
-        """Entries that the engine has checked and packed, in the order of their times."""
+        """Append entries that are already in the engine's packed form, in the order of their times."""
         return self._add_packed(APPEND, packed)
 
     def increment(self, entries: Sequence[Entry]) -> Self:
@@ -74,7 +81,7 @@ class SeriesChange:
         return self._add(INCREMENT, entries)
 
     def put(self, entries: Sequence[Entry]) -> Self:
-        """As `append`, also for an incremental series."""
+        """Replace entries like `append`, but also in an incremental series, where it deletes and then increments."""
         if not is_incremental(self._name):
             return self.append(entries)
         for time in (each.time if isinstance(each.time, int) else time_of(each.time) for each in entries):
@@ -127,7 +134,7 @@ class SeriesChange:
 
 
 def bounds_of(low: object, high: object) -> tuple[int, int]:
-    """The range of a deletion or a copy. Its ends are cut like the times of entries; None is an open end."""
+    """Parse the ends of a range to delete or copy, truncated to milliseconds. None is an open end."""
     return 0 if low is None else time_of(low), TIME_MAX if high is None else time_of(high)
 
 

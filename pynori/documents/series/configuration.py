@@ -1,6 +1,8 @@
-"""The `TimeSeries` of a database's record: policies by collection, and the names of values.
+"""The time series configuration in a database's record: policies by collection, and the names of values.
 
-The policies of a collection form a chain, from the raw entries to the longest period. Each is made of the one before.
+A *policy* aggregates a series into a *rollup*, with one entry for each interval (*frame*) of its aggregation time, and
+says how long those entries are retained. The policies of a collection form a chain, from the raw entries to the longest
+aggregation time. Each rollup is computed from the previous one in the chain.
 """
 
 from __future__ import annotations
@@ -45,7 +47,7 @@ class TimeValue(msgspec.Struct, rename="pascal", frozen=True):
         return Period(months=self.value) if self.unit == "Month" else Period(self.value * 1_000)
 
     def seconds(self) -> tuple[int, int]:
-        """How long it is at least, and at most."""
+        """Return the shortest and the longest possible length in seconds. They differ for months."""
         if self.unit != "Month":
             return self.value, self.value
         cycles, months = divmod(self.value, 48)
@@ -53,7 +55,7 @@ class TimeValue(msgspec.Struct, rename="pascal", frozen=True):
         return min(days) * DAY_S, max(days) * DAY_S
 
     def is_shorter(self, other: TimeValue) -> bool:
-        """Raises InvalidArgument when that depends on the month."""
+        """Return whether this is shorter than `other`. Raises InvalidArgument if that depends on the month."""
         (least, most), (other_least, other_most) = self.seconds(), other.seconds()
         if self.unit != other.unit and least <= other_most and other_least <= most:
             raise InvalidArgument(
@@ -68,7 +70,7 @@ class TimeValue(msgspec.Struct, rename="pascal", frozen=True):
         return self.unit == "Second" and DAY_S % self.value == 0
 
     def __str__(self) -> str:
-        """In the words that clients know: an hour is 60 minutes, but 12 months are 1 year."""
+        """Format it in the words that clients expect, in which an hour is "60 minutes" but 12 months are "1 year"."""
         is_months = self.unit == "Month"
         units = {"year": 12, "month": 1} if is_months else {"day": DAY_S, "hour": 3_600, "minute": 60, "second": 1}
         rest, words = self.value, []
@@ -102,7 +104,7 @@ class CollectionPolicies(msgspec.Struct, rename="pascal"):
         return not self.disabled and (bool(self.policies) or not self.raw_policy.retention_time.is_endless)
 
     def check(self) -> None:
-        """Put the policies in order. Raises InvalidArgument, LimitExceeded."""
+        """Validate the policies, and sort them by aggregation time. Raises InvalidArgument, LimitExceeded."""
         if len(self.policies) > SERIES_POLICIES_MAX:
             raise LimitExceeded(f"a collection has more policies than SERIES_POLICIES_MAX ({SERIES_POLICIES_MAX})")
         self.raw_policy = Policy(retention_time=self.raw_policy.retention_time)
@@ -133,6 +135,7 @@ _POSITIVE: Final = "greater than zero, with the unit Second or Month"
 
 
 def _check_link(source: Policy, policy: Policy) -> None:
+    """Raise InvalidArgument unless a policy can be computed from `source`, its predecessor in the chain."""
     frame = policy.aggregation_time
     if not source.retention_time.is_endless and source.retention_time.is_shorter(frame):
         raise InvalidArgument(
@@ -162,7 +165,7 @@ class Configuration(msgspec.Struct, rename="pascal"):
     named_values: dict[str, dict[str, list[str]]] = {}  # by collection and series
 
     def check(self) -> None:
-        """Put the policies in order. Raises InvalidArgument, LimitExceeded."""
+        """Validate the policies of all collections, and sort them. Raises InvalidArgument, LimitExceeded."""
         _check_distinct("collection", self.collections)
         for each in self.collections.values():
             each.check()
@@ -171,13 +174,13 @@ class Configuration(msgspec.Struct, rename="pascal"):
         return self.collections.get(spelling_in(self.collections, collection)) or CollectionPolicies()
 
     def value_names(self, collection: str, name: str) -> list[str] | None:
-        """A rollup has those of its raw series."""
+        """Return the configured names of a series' values, or None. A rollup has those of its raw series."""
         by_series = self.named_values.get(spelling_in(self.named_values, collection), {})
         return by_series.get(spelling_in(by_series, name.partition(ROLLUP_SEPARATOR)[0]))
 
 
 def spelling_in(table: Mapping[str, object], name: str) -> str:
-    """The key of a table that differs from a name in the case of letters at most; else the name."""
+    """Return the table's key that equals a name case-insensitively, or else the name itself."""
     if not table:
         return name
     lowered = lower(name)
@@ -185,7 +188,7 @@ def spelling_in(table: Mapping[str, object], name: str) -> str:
 
 
 def converted(given: Any, shape: type[Shape]) -> Shape:
-    """JSON values as a struct. A member that is null has its default. Raises InvalidArgument."""
+    """Convert JSON values to a struct, in which a null member gets its default. Raises InvalidArgument."""
     try:
         return msgspec.convert(_without_nulls(given or {}), shape)
     except (msgspec.ValidationError, RecursionError) as error:

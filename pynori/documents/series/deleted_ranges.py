@@ -15,7 +15,7 @@ from pynori.errors import with_our_errors
 from pynori.runtime.time.clock import Clock
 
 ROWS_STEP: Final = 1_024  # read at once
-RESCAN_INTERVAL_MS: Final = 60_000  # if there are more rows than that
+RESCAN_INTERVAL_MS: Final = 60_000  # The least time between scans, once there are more than ROWS_STEP rows.
 
 
 class DeletedRanges:

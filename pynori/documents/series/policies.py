@@ -1,7 +1,9 @@
-"""One round of the policies over all time series of a database.
+"""Runs one round of the time series policies over a database: it updates rollups, and deletes expired entries.
 
-A round first follows the item stream, and rolls up again what lies in changed segments. Then it visits each series, for
-the frames whose time is over by now and for retention. Each step reads its own snapshot in a thread.
+A round has two passes. The first follows the item stream, and recomputes the rollups of segments that have changed
+since the last round. The second visits every series, rolls up the intervals (*frames*) that have ended by now, and
+applies retention. Each step reads its own snapshot in a thread. `rollups.py` computes what to write, and explains
+*levels*.
 """
 
 from __future__ import annotations
@@ -39,21 +41,24 @@ def segment_follower(database: Database, sees_deletions: bool = True) -> StoredF
 
 
 class PolicyRound:
-    """now: the time by which frames are over and entries have expired. Belongs to the database's event loop."""
+    """One round of the policies. Belongs to the database's event loop.
+
+    `now` is the time by which frames count as ended and entries as expired.
+    """
 
     def __init__(
         self, database: Database, configuration: Configuration, now: int, follower: StoredFollower | None = None
     ) -> None:
-        """follower: keeps the deletions of segments from one round to the next."""
+        """Pass a lasting `follower` to keep the tombstones of segments from one round to the next."""
         self._follower = follower or segment_follower(database, sees_deletions=False)
         self._database = database
         self._configuration = configuration
         self._now = now
         self._began_at = self._follower.etag
-        self._reading = asyncio.Lock()  # a round takes one thread; only its writes wait side by side
+        self._reading = asyncio.Lock()  # A round uses one thread at a time. Only its writes are concurrent.
 
     async def run(self) -> None:
-        """Raises: PynoriError."""
+        """Run both passes. Raises: PynoriError."""
         async for changed in self._follower.backlog(self._changed):
             await self._each(changed)
             await self._follower.acknowledge()
@@ -89,7 +94,7 @@ class PolicyRound:
                 raise outcome
 
     async def _visit(self, id: str, changed: Changed) -> None:
-        """changed: what to roll up again; without any, what is due by now."""
+        """Roll up a document's `changed` segments. If there are none, roll up what is due and apply retention."""
         metadata = await self._read(partial(metadata_of, id=id))
         policies = self._configuration.policies_of(metadata.get("@collection") or "@empty")
         if not policies.has_work:
@@ -105,7 +110,7 @@ class PolicyRound:
                     await self._roll(levels, level, low, high)
                 continue
             for level in range(len(policies.chain)):
-                # What expires is named first and rolled up then: no entry goes that the next level has not seen.
+                # Find what expires, roll it up, and only then delete it, so that the next level has seen every entry.
                 expiry, ranges = await self._read(partial(self._due, levels, level))
                 for low, high in ranges:
                     await self._roll(levels, level + 1, low, high)
@@ -127,6 +132,8 @@ class PolicyRound:
         return expiry, [(levels.written_until(level + 1), TIME_MAX), *filter(None, [expired])]
 
     async def _roll(self, levels: Callable[[DocumentSnapshot], Levels], level: int, low: int | None, high: int) -> None:
+        """Bring a range of one level up to date, a step at a time."""
+
         def step(low: int, snapshot: DocumentSnapshot) -> tuple[SeriesChange | None, int | None]:
             return levels(snapshot).roll(level, low, high)
 
@@ -151,7 +158,7 @@ def _owners(after: str, snapshot: DocumentSnapshot) -> list[str]:
 def _ranges(
     levels_in: Callable[[DocumentSnapshot], Levels], rows: list[RowName], snapshot: DocumentSnapshot
 ) -> list[tuple[int, int, int]]:
-    """The levels to roll up for changed segments, each with a range; neighbours are joined."""
+    """Return the (level, low, high) ranges to roll up for changed segments, with adjacent ranges merged."""
     if not rows:
         return []
     levels = levels_in(snapshot)
@@ -160,7 +167,7 @@ def _ranges(
     for level in range(1, len(levels.chain)):
         source = levels.series(level - 1)
         changed += [(row.start, source.reach(row)) for row in rows if row.series == lower(source.name)]
-        # A rollup grows without gaps, so that of a new policy begins with the old entries.
+        # A rollup must have no gaps, so also cover everything after its end. For a new policy, that is all old entries.
         for low, high in sorted([*changed, (levels.written_until(level), TIME_MAX)]):
             if ranges and ranges[-1][0] == level and low <= ranges[-1][2] + 1:
                 ranges[-1] = level, ranges[-1][1], max(high, ranges[-1][2])

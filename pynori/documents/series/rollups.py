@@ -106,9 +106,9 @@ class Levels(msgspec.Struct, frozen=True):
         return change, until + 1 if until < high else None
 
     def expired(self, level: int, is_written: bool) -> tuple[int, int] | None:
-        """The range that retention deletes now; None when it has no entries.
+        """Return the range that retention deletes now, or None if it has no entries.
 
-        is_written: entries have arrived lately, so the frame of the last one may get more of them.
+        `is_written` says that entries have arrived recently. The last entry's frame may then get more, and is kept.
         """
         series, until = self.series(level), self.kept_from(level)
         if is_written and level + 1 < len(self.chain) and (last := series.last()) is not None:

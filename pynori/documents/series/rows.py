@@ -1,4 +1,8 @@
-"""The names and headers of the rows of time series, for those who follow the item stream. FORMAT.md has the bytes."""
+"""Parses the names and headers of the rows in which time series are stored. FORMAT.md has the bytes.
+
+There are two kinds of rows. A *segment* holds entries. A *change* records the last append, deletion or expiry. Each
+instance of a database writes its own rows, called its *lane*, which is identified by its database id.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +16,11 @@ _HEADER: Final = struct.Struct("<2xH4x4sqq")
 
 
 class RowName(NamedTuple):
-    """series: in lower case. start: no entry of the segment is earlier; of a change, its operation."""
+    """The name of a row.
+
+    series: the name of the series, in lower case.
+    start: for a segment, a time that none of its entries precedes. For a change, the number of its operation.
+    """
 
     series: str
     lane: bytes
@@ -27,7 +35,11 @@ class RowName(NamedTuple):
 
 
 class Header(NamedTuple):
-    """series: as spelt. first, last: the times of a segment's entries, or the range of a change."""
+    """The beginning of a row's body.
+
+    series: the name of the series, in its original case.
+    first, last: the times of a segment's first and last entry, or the range of a change.
+    """
 
     series: str
     node_tag: str

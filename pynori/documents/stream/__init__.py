@@ -1,1 +1,1 @@
-"""Following the item stream: the position, wake-up and tombstones of a reader, and what it reads."""
+"""Helpers for code that follows a database's item stream, which is all its changes in etag order."""

@@ -25,17 +25,22 @@ class Follower:
     def __init__(
         self, database: Database, name: str, etag: int, *, sees_deletions: bool = True, in_thread: bool = False
     ) -> None:
-        """name: unique in the database. etag: it reads what follows. in_thread: batches take long to read."""
+        """Start after `etag`.
+
+        name: identifies the follower, and must be unique in the database.
+        sees_deletions: keep tombstones until the follower has acknowledged them.
+        in_thread: read batches in a thread, because they take long.
+        """
         self.name = name
         self._database = database
         self._sees_deletions = sees_deletions
         self._in_thread = in_thread
-        self._committed: asyncio.Event | None = None  # from the first wait on
+        self._committed: asyncio.Event | None = None  # Created by the first `wait`.
         self._advance(etag)
         self._read_etag = etag  # the end of the last batch
 
     def close(self) -> None:
-        self._sees_deletions = False  # an acknowledgement may still be on its way
+        self._sees_deletions = False  # A pending acknowledgement must not hold tombstones again.
         self._database.tombstones.release(self.name)
         if self._committed is not None:
             self._database.unlisten(self._committed.set)
@@ -89,15 +94,16 @@ class StoredFollower(Follower):
     def __init__(
         self, database: Database, name: str, *, lag_max: int = 0, sees_deletions: bool = True, in_thread: bool = False
     ) -> None:
-        """lag_max: the etags by which the stored position may trail, to save commits while batches are empty."""
+        """The stored position may trail by `lag_max` etags, which saves commits while batches write nothing."""
         self._stored_etag = database.position(name)
         self._lag_max = lag_max
         super().__init__(database, name, self._stored_etag, sees_deletions=sees_deletions, in_thread=in_thread)
 
     async def acknowledge(self, writes: Batch | None = None) -> None:
-        """writes: the results of the batch, committed together with the position. Raises: PynoriError."""
+        """Move the position past the last batch, and commit it together with `writes`. Raises: PynoriError."""
         database, etag, writes = self._database, self._read_etag, writes or Batch()
-        # A full disk refuses a position. The work goes on without it, for it may be what frees space.
+        # A full disk would refuse to store the position. Continue without it, because this work may be what frees
+        # space.
         if (len(writes) or etag - self._stored_etag > self._lag_max) and not database.admission.growth_refused:
             writes.set_position(self.name, etag)
             await database.submit_accepted(writes)

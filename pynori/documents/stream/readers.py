@@ -1,4 +1,8 @@
-"""What a follower reads of the item stream. A reader returns a batch, and the etag up to which it is complete."""
+"""The functions with which a follower (`follower.py`) reads batches from the item stream.
+
+A *reader* takes a snapshot and an etag. It returns a batch of what follows that etag, and the etag up to which the
+batch is complete. A *head* is an item without its JSON.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +16,14 @@ Reader = Callable[[DocumentSnapshot, int], tuple[T, int]]  # gets the etag after
 
 
 class Departure(NamedTuple):
-    """The deletion of a document whose id was then used in another collection. That has replaced its tombstone."""
+    """The deletion of a document whose id was then reused in another collection.
 
-    etag: int  # of the item that replaced it
+    The new document has replaced the tombstone, so a follower of the old collection would otherwise miss the deletion.
+    """
+
+    etag: int  # The etag of the item that replaced the tombstone.
     id: str
-    collection: str  # that it has left
+    collection: str  # The collection that the id has left.
     change_vector: str  # of the newest version of the id, which has seen the deletion
 
 
@@ -34,9 +41,10 @@ def heads(snapshot: DocumentSnapshot, etag: int, count: int, extensions: bool = 
 def with_departures(
     snapshot: DocumentSnapshot, etag: int, batch: tuple[list[StreamItem], int], collections: Iterable[str], count: int
 ) -> tuple[list[StreamItem | Departure], int]:
-    """A batch of `heads` after `etag`, for those who follow collections: with up to `count` departures from each.
+    """Add to a batch from `heads` the departures from some collections, at most `count` from each.
 
-    A departure precedes the item of the same etag. An id that has come back has none: its new item tells.
+    A departure precedes the item with the same etag. An id that has since returned to the collection gets none, because
+    its new item reports the change.
     """
     items, last_etag = batch
     found: list[StreamItem | Departure] = []
