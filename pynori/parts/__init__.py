@@ -1,1 +1,5 @@
-"""The parts that every open database has, in a server and embedded, and the runner of their tasks."""
+"""The *parts* of an open database, and the runner of their background tasks.
+
+A part is a component that applies one section of the database's configuration, such as expiration or schemas. The parts
+in this package exist in both server and embedded databases. `part.py` has their interface.
+"""

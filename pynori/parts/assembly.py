@@ -1,6 +1,7 @@
-"""Assembles an open database from parts. A part that is listed in `Parts` is in every server and embedded database.
+"""Creates and closes the parts (`part.py`) of an open database.
 
-The owner adds those that only it has: a server replication and backups, for example.
+`Parts` creates those that every database has, whether in a server or embedded. Its owner adds its own: a server adds
+replication and backups, for example.
 """
 
 from __future__ import annotations
@@ -20,7 +21,8 @@ from pynori.parts.series_policies import SeriesPolicies, checked_series, has_pol
 
 P = TypeVar("P", bound=Part)
 
-# The fields of a record that configure these parts. Each function returns the complete value, or raises.
+# The fields of a database's record that configure these parts, each with a function that validates a value and fills in
+# its defaults.
 CONFIGURATIONS: Mapping[str, Callable[[Mapping[str, Any]], dict[str, Any]]] = {
     **{rule.record_field: partial(checked_configuration, rule) for rule in TIME_RULES},
     **REVISION_FIELDS,
@@ -60,5 +62,5 @@ class Parts:
 
 
 def has_periodic_work(record: Mapping[str, Any]) -> bool:
-    """Whether these parts work for a database that nobody uses, so that it has to stay loaded."""
+    """Return whether these parts have work to do even while nobody uses the database, so that it must stay loaded."""
     return bool(rules_of(record)) or has_policies(record)

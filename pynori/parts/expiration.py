@@ -1,4 +1,8 @@
-"""Runs expiration, refresh and archival as a database's record says. Of a group, the first member runs them for all."""
+"""Schedules expiration, refresh and archival as a database's record configures them.
+
+Each of these three *rules* that is enabled gets a periodic task, a *sweep*, whose work is in `documents/time_rules.py`.
+Of the nodes that have the database, only one runs it. The others get its changes by replication.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +18,11 @@ from pynori.parts.fields import NUMBER, SWITCH, typed
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Host, Task, TaskRunner
 
-DOCUMENTS_MAX = "MaxItemsToProcess"  # field of a configuration: documents of one sweep
+DOCUMENTS_MAX = "MaxItemsToProcess"  # The configuration's field for the most documents that one sweep handles.
 
 
 def checked_configuration(rule: TimeRule, given: Mapping[str, Any]) -> dict[str, Any]:
-    """The configuration of a rule with all its fields. Raises: InvalidArgument."""
+    """Validate the configuration of a rule, and return it with all its fields. Raises: InvalidArgument."""
     found = typed(given, Disabled=SWITCH, **{rule.interval_field: NUMBER, DOCUMENTS_MAX: NUMBER})
     numbers = {name: found.get(name) for name in (rule.interval_field, DOCUMENTS_MAX)}
     for name, number in numbers.items():
@@ -34,7 +38,7 @@ def rules_of(record: Mapping[str, Any]) -> list[TimeRule]:
 
 
 class TimeRules(Part):
-    """One task for each rule that is switched on."""
+    """The part that keeps one Sweep task for each enabled rule."""
 
     def __init__(self, database: Database, tasks: TaskRunner) -> None:
         self._database = database
@@ -46,12 +50,14 @@ class TimeRules(Part):
 
 
 class Sweep(Task):
+    """The task that periodically applies one rule to the documents that are due."""
+
     needs_clock = True
 
     def __init__(self, database: Database, host: Host, rule: TimeRule, configuration: Mapping[str, Any]) -> None:
         self.key, self.title, self.definition = rule.name, f"the last sweep of {rule.name}", configuration
         self.interval_ms = (configuration[rule.interval_field] or 0) * 1_000 or limits.TIME_RULE_INTERVAL_MS
-        # A node that was away hears first which documents were given more time.
+        # Delay the first sweep, so that a node that was down first learns which dates have been postponed.
         self.delay_ms = min(self.interval_ms, host.catch_up_ms)
         self._documents_max = configuration[DOCUMENTS_MAX] or sys.maxsize
         self._database = database

@@ -1,7 +1,8 @@
-"""Checks the types of the fields in a configuration, or in another body of administration.
+"""Checks the types of the fields in the JSON body of an administrative request, such as a configuration.
 
-As in RavenDB, a switch may also be "true", "false", 0 or 1, and an integer may be a string. Null stands for a field
-that is not given. Fields that the caller does not name stay as they are, for clients send many.
+As in RavenDB, a boolean (a *switch*) may also be "true", "false", 0 or 1, and an integer may be a string. Null means
+that a field is not given. Fields that the caller does not name are left as they are, because clients send many that
+Pynori does not use.
 """
 
 from __future__ import annotations
@@ -13,11 +14,11 @@ import msgspec
 
 from pynori.errors import InvalidArgument
 
-SHOWN_SIZE_MAX = 60  # characters of a wrong value in its refusal
+SHOWN_SIZE_MAX = 60  # How many characters of an invalid value the error message quotes.
 
 
 class FieldType(NamedTuple):
-    """A type for msgspec, and what a refusal calls it."""
+    """A type for msgspec, and its description in error messages."""
 
     type: Any
     name: str
@@ -35,7 +36,10 @@ NAMED_OBJECTS = FieldType(dict[str, dict[str, Any]], "an object of objects")
 
 
 def typed(given: Mapping[str, Any], /, **types: FieldType) -> dict[str, Any]:
-    """A copy in which the named fields have their types, unless they are missing or null. Raises: InvalidArgument."""
+    """Return a copy of `given` with the named fields converted to their types. Raises: InvalidArgument.
+
+    Fields that are missing or null are left as they are.
+    """
     checked = dict(given)
     for name, wanted in types.items():
         if given.get(name) is not None:

@@ -1,6 +1,7 @@
-"""The interface of the parts of an open database.
+"""The interface of a *part*: a component of an open database, such as expiration or its subscriptions.
 
-A part is opened with the database, follows its record, and is closed with it. `assembly.py` holds the parts.
+A part is created when the database opens, is told of each change of the database's *record* (its configuration), and is
+closed with the database. `assembly.py` holds the parts of one database.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from typing import Any
 
 from pynori.runtime.reporting.problems import Problem
 
-Record = dict[str, Any]  # of a database; that of an embedded one has only what was configured
+Record = dict[str, Any]  # A database's record. An embedded database's has only the fields that were configured.
 
 
 class Part:
@@ -18,14 +19,14 @@ class Part:
     __slots__ = ()
 
     def follow(self, record: Record) -> None:
-        """Do from now on what the record says.
+        """Adapt to the database's record.
 
-        Called when the database has opened, and after each change of the record or of the cluster's nodes. Returns at
-        once: what takes longer goes on in a task. The record is shared by all parts, which must not change it.
+        This is called when the database has opened, and after each change of the record or of the cluster's nodes. It
+        must return at once, and leave longer work to a task. All parts share the record, and must not change it.
         """
 
     def problems(self) -> list[Problem]:
-        """What does not work now, for `/health`. Must be quick. The owner adds the name of the database."""
+        """Return what is currently failing, for `/health`. This must be quick. The owner adds the database's name."""
         return []
 
     def is_busy(self) -> bool:
@@ -33,10 +34,13 @@ class Part:
         return False
 
     def remember(self) -> Any:
-        """What is to outlive an unloading and is not on disk."""
+        """Return any state that is not on disk, but should survive when an idle database is unloaded."""
 
     def recall(self, remembered: Any) -> None:
-        """Take over what `remember` gave before the database was unloaded."""
+        """Restore the state that `remember` returned before the database was unloaded."""
 
     async def close(self) -> None:
-        """End everything that is under way. Parts that were opened later are closed by now; the files are open."""
+        """End all work in progress.
+
+        The parts that were opened later are already closed, and the files are still open.
+        """

@@ -1,4 +1,9 @@
-"""The configurations of revisions in a database's record: their checks, and the part that hands them to the writer."""
+"""Validates the revisions configuration in a database's record, and applies it.
+
+The engine's writer creates and purges revisions, by *rules* that it stores in the database's files. `DatabaseRevisions`
+sends it new rules whenever the record changes. It also runs two tasks: one that lets the writer purge revisions by age,
+and one that empties the *bin*, which holds the revisions of deleted documents.
+"""
 
 from __future__ import annotations
 
@@ -27,12 +32,12 @@ COUNT, AGE = "MinimumRevisionsToKeep", "MinimumRevisionAgeToKeep"
 REMOVALS = "MaximumRevisionsToDeleteUponDocumentUpdate"
 BIN_AGE, BIN_INTERVAL = "MinimumEntriesAgeToKeepInMin", "CleanerFrequencyInSec"
 CONFLICTS_DEFAULT = {COUNT: limits.CONFLICT_REVISIONS_KEPT}
-POSITION = "revisions"  # holds the fingerprint of the rules that the writer has
+POSITION = "revisions"  # The name under which the database stores a hash of the writer's current rules.
 TICKS_PER_MS = 10_000
 
 
 def checked_rule(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The configuration of one collection with all its fields. Raises: InvalidArgument."""
+    """Validate one collection's configuration, and return it with all its fields. Raises: InvalidArgument."""
     rule = typed(given, Disabled=SWITCH, PurgeOnDelete=SWITCH, **{AGE: TEXT})
     age = rule.get(AGE)
     if age is not None and timespan_ms(age) == 0 and "-" in age:
@@ -47,7 +52,7 @@ def checked_rule(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def checked_revisions(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The default and the configurations of collections. Raises: InvalidArgument."""
+    """Validate and complete the default configuration and those of the collections. Raises: InvalidArgument."""
     found = typed(given, Default=OBJECT, Collections=NAMED_OBJECTS)
     collections = found.get("Collections") or {}
     if not all(0 < len(name.encode()) <= limits.ID_SIZE_BYTES_MAX for name in collections):
@@ -59,9 +64,10 @@ def checked_revisions(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def changed_revisions(current: Mapping[str, Any] | None, given: Mapping[str, Any]) -> dict[str, Any]:
-    """The configuration after a request, which replaces all of it, or only the rule of its `OnlyCollection`.
+    """Return the configuration after a request. Raises: InvalidArgument.
 
-    Such a request has the other rules too, for servers that ignore that field. Raises: InvalidArgument.
+    A request replaces all of it, unless it has `OnlyCollection`. Then only that collection's rule changes. Such a
+    request still contains the other rules, for the sake of servers that ignore that field.
     """
     new, only = checked_revisions(given), typed(given, OnlyCollection=TEXT).get("OnlyCollection")
     if only is None:
@@ -73,7 +79,7 @@ def changed_revisions(current: Mapping[str, Any] | None, given: Mapping[str, Any
 
 
 def checked_bin(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The configuration of the bin's cleaner. Raises: InvalidArgument."""
+    """Validate and complete the configuration of the task that empties the bin. Raises: InvalidArgument."""
     return {
         "Disabled": bool(typed(given, Disabled=SWITCH).get("Disabled")),
         BIN_AGE: _number(given, BIN_AGE, 0, 30 * 24 * 60),
@@ -96,8 +102,9 @@ def revision_rules(record: Record) -> RevisionRules:
     collections = {key_of(name): _rule(each) for name, each in found["Collections"].items()}
     default = None if found["Default"] is None else _rule(found["Default"])
     if default is not None:
-        collections.setdefault(b"@hilo", RevisionRule(enabled=False))  # a revert must not give ids out again
-        collections.setdefault(b"@cdc-states", RevisionRule(enabled=False))  # nor move the position of a CDC sink
+        # The default does not apply to these. A revert must not hand out ids again, or move a CDC sink's position.
+        collections.setdefault(b"@hilo", RevisionRule(enabled=False))
+        collections.setdefault(b"@cdc-states", RevisionRule(enabled=False))
     conflicts = checked_rule(record.get("RevisionsForConflicts") or CONFLICTS_DEFAULT)
     return RevisionRules(default, collections, _rule(conflicts))
 
@@ -114,25 +121,27 @@ def _rule(checked: Mapping[str, Any]) -> RevisionRule:
 
 
 def _fingerprint(rules: RevisionRules) -> int:
-    """0 for the rules that the writer has by itself."""
+    """Return a hash of the rules, or 0 for the writer's built-in defaults."""
     if rules == RevisionRules():
         return 0
     return int.from_bytes(hashlib.blake2b(rules.command().payload, digest_size=8).digest(), "little")
 
 
 class DatabaseRevisions(Part):
-    """Keeps the writer's rules equal to the record's. Of a group, the first member empties the bin for all."""
+    """The part that keeps the writer's rules equal to the record's, and assigns the tasks for revisions."""
 
     def __init__(self, database: Database, runner: TaskRunner) -> None:
         self.rules = RevisionRules()
         self._database = database
         self._runner = runner
-        self._handed: int | None = database.position(POSITION)  # None: the last try has failed
+        # The hash of the rules last sent to the writer, or None if that write failed.
+        self._handed: int | None = database.position(POSITION)
         self._failure = ""
         self._tasks = Tasks()
 
     def follow(self, record: Record) -> None:
-        if "Revisions" in record:  # an embedded database without them keeps the rules that a restore has brought
+        # If the record lacks this field, as an embedded database's may, keep the rules that a restore has brought.
+        if "Revisions" in record:
             self.rules = revision_rules(record)
             self._hand_over()
         cleaner = checked_bin(record.get("RevisionsBin") or {"Disabled": True})
@@ -149,7 +158,10 @@ class DatabaseRevisions(Part):
         await self._tasks.cancel()
 
     def _hand_over(self) -> None:
-        """The batch is queued at once, so every write that follows the change of the record has the new rules."""
+        """Send the rules to the writer if they have changed.
+
+        The batch is queued at once, so that every write after the change of the record follows the new rules.
+        """
         fingerprint = _fingerprint(self.rules)
         if fingerprint == self._handed:
             return
@@ -165,6 +177,7 @@ class DatabaseRevisions(Part):
         self._tasks.start(f"rules of revisions of {self._database.name}", self._confirm(written))
 
     async def _confirm(self, written: asyncio.Future[list[CommandResult]]) -> None:
+        """Wait for the write of the rules. If it fails, report a problem and try again after a pause."""
         try:
             await written
             self._failure = ""
@@ -176,7 +189,11 @@ class DatabaseRevisions(Part):
 
 
 class Ageing(Task):
-    """The writer removes old revisions by its own clock. This lets it count only as far as the time is trusted."""
+    """Keeps a wrong clock from purging revisions by age.
+
+    The writer judges the age of revisions by its own clock, but only up to a limit. Each run moves that limit a little
+    beyond the present. While the task is paused, the limit is 1 tick, so that no revision counts as old.
+    """
 
     key = "revisions/age"
     title = "removing revisions by age"
@@ -197,6 +214,8 @@ class Ageing(Task):
 
 
 class EmptyBin(Task):
+    """Periodically deletes the revisions of documents that were deleted long enough ago. One node runs it for all."""
+
     key = "revisions/bin"
     title = "emptying the revisions bin"
     needs_clock = True

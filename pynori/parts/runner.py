@@ -1,8 +1,9 @@
 """Runs the background tasks for which this node is responsible: starts, replaces, pauses, retries and cancels them.
 
-A part describes its tasks with `assign` whenever the record changes. Every node does so with the same tasks, and its
-`Host` says which of them are this node's. So failover is an ordinary change of the record: one runner cancels the task,
-another starts it. Until then two nodes may believe that a task is theirs, so each run first asks the majority.
+Whenever the database's record changes, each part lists its tasks by calling `assign`. Every node lists the same tasks,
+and its `Host` says which of them this node should run. Failover is thus an ordinary change of the record: one runner
+cancels the task, and another starts it. Until both have seen the change, two nodes may believe that a task is theirs.
+So before each run, a node confirms with a majority of the cluster that its state is current.
 """
 
 from __future__ import annotations
@@ -30,11 +31,13 @@ NO_MAJORITY = (
 
 
 class Task:
-    """One piece of background work. Making one does nothing: the runner drops those that it already has."""
+    """One piece of background work. Creating one must have no effect, since the runner drops those it already has."""
 
     key = ""  # unique in its runner: "kind" or "kind/id"; also the key of its problem
-    title = ""  # in messages, before "failed"
-    id = 0  # of an ongoing task, which has its responsible member; 0: the first member runs it that can
+    title = ""  # Names the task in messages, as in "<title> failed".
+    # The id of a user-defined ongoing task, which has its own responsible node. With 0, the first member of the
+    # database that is able to runs the task.
+    id = 0
     definition: object = None  # a task with another definition replaces this one
     interval_ms: float | None = None  # between the starts of two runs; None: it is done when `run` returns
     delay_ms: float = 0  # before the first run, also after a pause
@@ -42,28 +45,38 @@ class Task:
     needs_majority = True  # it pauses without one
     needs_clock = False  # it acts on the time of day, and pauses while the clock is in doubt
     retry_ms_max: float = limits.TASK_RETRY_MS_MAX
-    is_working: bool | None = None  # whether an endless run has got anywhere; None: once it has lasted a while
+    # For a `run` that never returns: whether it is making progress. With None, a run that has lasted for a while counts
+    # as recovered from an earlier failure.
+    is_working: bool | None = None
 
     def open(self) -> None:
-        """This node has become responsible. What the task takes here, it keeps through pauses and retries."""
+        """Called when this node becomes responsible. Resources acquired here are kept through pauses and retries."""
 
     async def run(self) -> None:
-        """Do the work; by default, wait until cancelled. An error becomes a problem, and it is run again."""
+        """Do the work.
+
+        By default, wait until cancelled. After an error, a problem is reported and the run is retried.
+        """
         await asyncio.Event().wait()
 
     def pause(self, reason: str) -> None:
-        """Called after `open` and with each change; "": it may work. The runner cancels `run` itself."""
+        """Called after `open`, and whenever the reason to pause changes. "" means that the task may work.
+
+        The runner cancels `run` itself, so this is needed only for other effects.
+        """
 
     def status(self) -> tuple[str, str | None]:
         """The `TaskConnectionStatus` and the error of a task that is neither paused nor waiting for a retry."""
         return "Active", None
 
     def close(self) -> None:
-        """The task is gone, replaced, or another node's. `run` is cancelled, and may not have ended yet."""
+        """Called when the task is removed, replaced or moved to another node. `run` is cancelled, but may still be
+        ending.
+        """
 
 
 class Host:
-    """What parts know of the place where they run. This one is a process on its own; a server has a subclass."""
+    """The environment in which parts run. This base class is for a standalone process, and a server has a subclass."""
 
     catch_up_ms = 0  # how long after its start a node may lack what others have written
 
@@ -75,7 +88,7 @@ class Host:
         return True
 
     def has_majority(self) -> bool:
-        """As far as this node has noticed."""
+        """Return whether this node can reach a majority of its cluster, as far as it has noticed."""
         return True
 
     async def confirm_majority(self) -> None:
@@ -87,6 +100,8 @@ class Host:
 
 @dataclass(slots=True)
 class _Assigned:
+    """A task that runs on this node, with its current state."""
+
     task: Task
     pause: str = ""  # why it must not work now
     failure: str = ""  # of its last run
@@ -95,7 +110,7 @@ class _Assigned:
     recovery: asyncio.TimerHandle | None = None
 
     def await_recovery(self) -> None:
-        """One that runs until it is cancelled never returns. It has recovered once it has worked for a while."""
+        """Clear the failure once the new run has worked for a while. An endless run never returns to report success."""
         self.recovery = asyncio.get_running_loop().call_later(limits.TASK_RETRY_MS_MIN / 1_000, self._try_recovery)
 
     def _try_recovery(self) -> None:
@@ -125,7 +140,10 @@ class TaskRunner(Part):
         self._is_closed = False
 
     def assign(self, owner: object, tasks: Iterable[Task]) -> None:
-        """These are all tasks of `owner` from now on, whichever node is responsible for them."""
+        """Replace the tasks of `owner`.
+
+        Pass all of them, and the runner picks those that this node is responsible for.
+        """
         mine = {each.key: each for each in tasks if self._is_mine(each)}
         for key in sorted(self._keys.get(owner, set()) - mine.keys()):
             self._end(key)
@@ -146,7 +164,7 @@ class TaskRunner(Part):
         self._restart(assigned)
 
     def tasks(self) -> Sequence[Task]:
-        """Those that this node has now."""
+        """Return the tasks that this node currently has."""
         return [each.task for each in self._assigned.values()]
 
     def look(self) -> None:
@@ -156,9 +174,10 @@ class TaskRunner(Part):
                 self._restart(assigned)
 
     def status(self, task_id: int) -> tuple[str, str | None] | None:
-        """The `TaskConnectionStatus` of an ongoing task, and its error; None: it does not run here."""
+        """Return the `TaskConnectionStatus` and the error of an ongoing task, or None if it does not run here."""
         found = [each.status() for each in self._assigned.values() if each.task.id == task_id]
-        return max(found, key=lambda status: status[1] is not None, default=None)  # of several, one that has an error
+        # Of several, prefer one with an error.
+        return max(found, key=lambda status: status[1] is not None, default=None)
 
     def status_of(self, key: str) -> tuple[str, str | None] | None:
         """As `status`, by a task's key."""
@@ -184,7 +203,7 @@ class TaskRunner(Part):
         return doubt and f"paused: {doubt}"
 
     def _note_pause(self, assigned: _Assigned) -> bool:
-        """Returns whether the task has been paused or resumed."""
+        """Update the reason why a task is paused, and return whether that has paused or resumed it."""
         before, assigned.pause = assigned.pause, self._why_paused(assigned.task)
         if assigned.pause != before:
             assigned.task.pause(assigned.pause)
@@ -202,7 +221,10 @@ class TaskRunner(Part):
         assigned.running = self._coroutines.start(assigned.task.title, self._keep(assigned, before))
 
     async def _keep(self, assigned: _Assigned, before: asyncio.Task[None] | None) -> None:
-        """before: the coroutine that it replaces. Two never work at once."""
+        """Run a task repeatedly: at its interval, or with backoff after a failure, until it is done or cancelled.
+
+        `before` is the cancelled coroutine that this one replaces. It is awaited first, so that two never work at once.
+        """
         task = assigned.task
         clock = self.host.clock
         backoff = Backoff(limits.TASK_RETRY_MS_MIN, task.retry_ms_max)
@@ -210,7 +232,8 @@ class TaskRunner(Part):
             try:
                 await asyncio.wait([before])
             finally:
-                await asyncio.wait([before])  # if it is replaced in turn, the next one waits for both
+                # Wait even if cancelled, so that a successor of this coroutine waits for both.
+                await asyncio.wait([before])
         if wait_ms := task.delay_ms:
             await asyncio.sleep(wait_ms / 1_000)
         while True:
@@ -230,6 +253,7 @@ class TaskRunner(Part):
             await asyncio.sleep(max(0, wait_ms) / 1_000)
 
     async def _may_run(self, assigned: _Assigned) -> bool:
+        """Return whether a task may run now, after confirming with the cluster that it is still this node's."""
         task = assigned.task
         try:
             if task.needs_majority and not task.is_local and self.host.has_majority():
@@ -240,7 +264,7 @@ class TaskRunner(Part):
             return False
 
     async def _run_once(self, assigned: _Assigned) -> bool:
-        """Returns whether it succeeded."""
+        """Run a task once, record or clear its failure, and return whether it succeeded."""
         if assigned.failure and assigned.task.interval_ms is None:
             assigned.await_recovery()
         try:

@@ -1,4 +1,8 @@
-"""The schemas in a database's record: their checks, and the part that hands them to the writer."""
+"""Validates the JSON schemas in a database's record, and has the database enforce them.
+
+`DatabaseSchemas` passes the compiled schemas to the admission of writes. It also stores *marks* in the database's
+files, which say which collections have a schema. The C API needs them, because it opens the files without the record.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Runs the rollup and retention policies of a database's time series, on the first of its members."""
+"""Schedules the rollup and retention policies of a database's time series. One node runs them for all instances.
+
+The work of one *round* is in `documents/series/policies.py`.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from pynori.runtime.time.durations import timespan_ms
 
 
 def configuration_of(given: Mapping[str, Any] | None) -> Configuration:
-    """Raises: InvalidArgument, LimitExceeded."""
+    """Parse and validate the `TimeSeries` field of a record. Raises: InvalidArgument, LimitExceeded."""
     configuration = converted(given, Configuration)
     configuration.check()
     if interval_ms(configuration) <= 0:
@@ -45,7 +48,7 @@ def interval_ms(configuration: Configuration) -> int:
 
 
 class SeriesPolicies(Part):
-    """A round begins when the policies change, and then at their interval."""
+    """The part that starts a round when the policies change, and then at their interval."""
 
     def __init__(self, database: Database, tasks: TaskRunner) -> None:
         self._database = database
