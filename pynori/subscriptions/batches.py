@@ -1,7 +1,12 @@
-"""Reads one batch from ranges of the item stream, and measures what a subscription has yet to deliver.
+"""Reads one batch for a subscription from the item stream, and counts what a subscription has yet to deliver.
 
-A range `(start, end)` has the etags after `start` up to `end`. It names no documents: one that changes leaves its
-range and appears at the end of the stream, so reading a range again gives only versions that are still current.
+The input is a list of *ranges*. A range `(start, end)` has the etags after `start` up to `end`, and names no documents.
+A document that changes leaves its range and reappears at the end of the stream, so reading a range again gives only
+versions that are still current.
+
+The engine's `SubscriptionScan` selects the documents. For a *plain* subscription it also writes the messages, and
+otherwise `messages.py` does. With concurrent workers, each batch *claims* its ids, and a document that another worker's
+batch has claimed is *busy*, and is left for later.
 """
 
 from __future__ import annotations
@@ -42,7 +47,7 @@ STREAM_END = 2**63 - 1
 
 
 class Form(IntEnum):
-    """ScanForm of `bulk/subscriptions.pyx`."""
+    """What a scan produces. The numbers are those of ScanForm in `bulk/subscriptions.pyx`."""
 
     MESSAGES = 0
     ITEMS = 1
@@ -50,7 +55,7 @@ class Form(IntEnum):
 
 
 class Stop(IntEnum):
-    """ScanStop of `bulk/subscriptions.pyx`."""
+    """Why a scan has stopped. The numbers are those of ScanStop in `bulk/subscriptions.pyx`."""
 
     END = 0
     FULL = 1
@@ -61,12 +66,12 @@ class Stop(IntEnum):
 class Range(NamedTuple):
     start: int
     end: int
-    seen: str  # the change vector that is done once everything up to `start` is
+    seen: str  # The change vector that counts as delivered once everything up to `start` is.
 
 
 @dataclass(slots=True, eq=False)
 class Batch:
-    """What one read has made of its ranges."""
+    """The result of one read: its messages, and which parts of the ranges it has covered."""
 
     text: bytes = b""  # the messages
     count: int = 0  # of documents
@@ -74,7 +79,7 @@ class Batch:
     left: list[Range] = field(default_factory=list)  # still to be read; the last one is the rest of the stream
     claims: bytes = b""
     is_complete: bool = True  # no limit has ended it
-    has_examined: bool = False  # some item of the stream
+    has_examined: bool = False  # It has looked at one or more items, even if it selected none.
     failures: list[str] = field(default_factory=list)
 
 
@@ -82,7 +87,7 @@ class Backlog(NamedTuple):
     """What follows a position, as far as it was counted. The subscription's condition is not applied."""
 
     documents: int
-    first_etag: int  # of the oldest of them; 0: there is none
+    first_etag: int  # The etag of the oldest of those documents, or 0 if there is none.
     first_ticks: int  # when that was written
     tombstones: int  # of any collection
     reached: int
@@ -90,7 +95,10 @@ class Backlog(NamedTuple):
 
 
 class Selection:
-    """The versions that one subscription has yet to deliver, in one snapshot."""
+    """Selects the versions that one subscription has yet to deliver, from one snapshot.
+
+    The engine's scan finds documents and tombstones. This class adds revisions and departures.
+    """
 
     def __init__(
         self, entry: Entry, database: Database, snapshot: DocumentSnapshot, seen: str, form: Form,
@@ -107,10 +115,14 @@ class Selection:
             ARCHIVED.index(entry["ArchivedDataProcessingBehavior"]), entry["IncludeDeletions"],
             None if form is Form.COUNTS else criteria.condition, busy,
         )  # fmt: skip
-        self.first: tuple[int, int] | None = None  # etag and ticks of the first that the scan itself has not selected
+        # The etag and time of the first revision or departure that was selected.
+        self.first: tuple[int, int] | None = None
 
     def step(self, start: int, end: int, is_long: bool) -> tuple[Stop, int, list[Selected]]:
-        """Why it stopped, the etag that it reached, and what it has selected. END may come before `end`."""
+        """Select the next items after `start`. Return why it stopped, the etag reached, and the selected items.
+
+        Stop.END only means that this step met no limit, so the etag may still be below `end`.
+        """
         if self._of_revisions:
             return self._revisions(max(start, self._seen_etag), end)
         scan = self.scan
@@ -121,7 +133,7 @@ class Selection:
         return stop, scan.reached, [*scan.take_items()]
 
     def _departure(self, start: int, id: str) -> tuple[Stop, int, list[Selected]]:
-        """An id that was deleted here and is used in another collection has no tombstone."""
+        """Select a *departure*: a deletion that has no tombstone, because its id was reused in another collection."""
         newest = self._snapshot.newest(id)
         self.scan.steps_left -= 1
         if newest is None or self._is_in_collection(newest) or newest.kind == "CONFLICT" or not self._is_due(newest):
@@ -158,11 +170,12 @@ class Selection:
         return key_of(item.collection) == key_of(self._collection) if self._collection else item.collection != "@hilo"
 
     def _is_due(self, item: StreamItem) -> bool:
-        """As the scan's own rule."""
+        """Return whether an item has yet to be delivered, by the same rule as the engine's scan."""
         is_covered = compare_vectors(item.change_vector, self._seen) in ("equal", "older")
         return item.etag > self._seen_etag and (not is_covered or "Resolved" in item.flags)
 
     def _take(self, id: str) -> Stop:
+        """Count and claim one more document. Return Stop.END if that succeeded, and otherwise the reason."""
         if self.scan.count_left <= 0 or self.scan.size_left <= 0:
             return Stop.FULL
         if not self.scan.claim(id):
@@ -193,22 +206,26 @@ def read_batch(
     entry: Entry, database: Database, clock: Clock, ranges: list[Range], count_max: int, busy: bytes | None,
     is_long: bool,
 ) -> Batch:  # fmt: skip
-    """ranges: in order, the last one without an end. is_long: in a thread; else it looks at few items.
+    """Read the next batch of up to `count_max` documents. Raises: PynoriError.
 
-    busy: as in SubscriptionScan. Raises: PynoriError.
+    ranges: what remains to be delivered, in order. The last one ends at STREAM_END.
+    busy: the claims of other workers' batches, or None if the subscription has no concurrent workers.
+    is_long: the call runs in a thread. Otherwise it examines only a few items, as the event loop requires.
     """
-    vector = database.change_vector  # before the snapshot, which then has all of it
+    vector = database.change_vector  # Read before the snapshot, which thus contains all of it.
     with closing(database.wide_snapshot()) as snapshot:
         while True:
             try:
                 return _Reading(entry, database, snapshot, clock, count_max, busy, is_long).read(ranges, vector)
-            except LimitExceeded:  # of the includes
+            except LimitExceeded:  # The includes are too large, so try a smaller batch.
                 if count_max == 1:
                     raise
                 count_max //= 2
 
 
 class _Reading:
+    """The state of one call of `read_batch`."""
+
     def __init__(
         self, entry: Entry, database: Database, snapshot: DocumentSnapshot, clock: Clock, count_max: int,
         busy: bytes | None, is_long: bool,
@@ -241,7 +258,7 @@ class _Reading:
         return batch
 
     def _read_range(self, whole: Range) -> int:
-        """Returns the etag that it has reached."""
+        """Add the documents of one range to the batch, and return the etag reached."""
         batch, start, end = self._batch, whole.start, min(whole.end, self._last_etag)
         reached = start
         while reached < end and not self._is_full():
@@ -283,7 +300,7 @@ class _Reading:
         return stop, failed.etag
 
     def _render(self, selected: list[Selected]) -> int | None:
-        """Returns the last etag that it has dealt with, if it has left some."""
+        """Add the messages for some items. If a limit ends that early, return the last etag that was handled."""
         assert self._renderer is not None
         versions = [each for each in selected if isinstance(each, StoredDocument | RevisionPair)]
         texts: Iterable[bytes]

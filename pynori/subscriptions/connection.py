@@ -1,6 +1,9 @@
-"""One worker's connection, in RavenDB's TCP protocol: JSON objects one after another, in both directions.
+"""Serves the connection of one *worker*, a client that consumes a subscription.
 
-The worker has one batch at a time, so a slow one costs the memory of that batch. PROTOCOL.md lists the messages.
+It speaks RavenDB's TCP protocol, in which both sides send JSON objects one after another. After agreeing on a version,
+the worker names its subscription. The server then repeats: send a batch, wait for the acknowledgement, store it, and
+confirm. A worker has one batch at a time, so a slow one costs only the memory of that batch. PROTOCOL.md lists the
+messages.
 """
 
 from __future__ import annotations
@@ -112,7 +115,7 @@ class WorkerConnection(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._received = b""
         self._arrived = asyncio.Event()
-        self._timer: asyncio.TimerHandle | None = None  # of the next heartbeat, or of the end
+        self._timer: asyncio.TimerHandle | None = None  # For the next heartbeat or, once closing, for the abort.
         self._written_at = 0.0
         self._node_tag = ""
         self._has_batch = False  # from sending it until its acknowledgement is stored
@@ -188,7 +191,7 @@ class WorkerConnection(asyncio.Protocol):
         self._is_open = False
 
     async def _next(self) -> bytes:
-        """The next object. Raises: BadRequest, EOFError."""
+        """Wait for the worker's next JSON object, and return it. Raises: BadRequest, EOFError."""
         while not self._received or (end := object_end(self._received, 0)) < 0:
             if self._received[:1] not in b"{":
                 raise BadRequest("a message of the worker must be a JSON object")

@@ -126,7 +126,7 @@ def _all_of(operands: list[Expression]) -> Expression | None:
 
 
 def _is_native(condition: Expression, query: Query) -> bool:
-    """Whether it needs nothing but the stored document: no script, no clock, and none of the server's metadata."""
+    """Return whether the engine can test a condition: it needs no script, clock or metadata that the server adds."""
     others = declared_functions(query) | {"regex", *FUNCTIONS}
     return not query.source.revisions and not any(
         (isinstance(node, Call) and node.name in others) or (isinstance(node, Path) and METADATA in node.text)

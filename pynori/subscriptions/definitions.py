@@ -1,7 +1,8 @@
-"""What is stored of a subscription, and the interface of the place that stores it.
+"""The stored form of a subscription (its *entry*), the validation of its options, and the interface of its store.
 
-An entry has RavenDB's field names, and those of PROTOCOL.md. It is shared, so nobody changes it: a command
-(`cluster/commands/subscriptions.py`) replaces it.
+An entry is a mapping with RavenDB's field names, plus those that PROTOCOL.md describes. It includes the position:
+`Seen` is a change vector of what has been delivered, and `Etags` has how far each instance's stream was read. Entries
+are shared and must not be modified. A command (`cluster/commands/subscriptions.py`) replaces them.
 """
 
 from __future__ import annotations
@@ -51,19 +52,22 @@ class Store(ABC):
 
     @abstractmethod
     def get(self, name: str) -> Entry | None:
-        """Names are case-insensitive."""
+        """Return the entry with this case-insensitive name, or None."""
 
     @abstractmethod
     async def change(self, command: str, fields: dict[str, Any], request: str = "") -> Any:
-        """Apply `subscription.<command>` durably. request: under this id it is applied once. Raises: PynoriError."""
+        """Durably apply the command `subscription.<command>`. Raises: PynoriError.
+
+        If `request` is an id, repeating the call with that id applies the command only once.
+        """
 
     @abstractmethod
     def responsible(self, entry: Entry) -> str:
-        """The tag of the node that serves the workers; "": none can."""
+        """Return the tag of the node that serves a subscription's workers, or "" if none can."""
 
     @abstractmethod
     def check_mentor(self, tag: str) -> None:
-        """Raises: InvalidArgument unless this node has the database."""
+        """Raise InvalidArgument unless the node with this tag has the database, and so can be the preferred node."""
 
     def is_gone(self) -> bool:
         """Whether the database has been deleted."""
@@ -96,13 +100,16 @@ class Position(NamedTuple):
         return cls(entry["Etags"].get(database.id, 0), entry["Seen"])
 
     def fields(self, database: Database) -> dict[str, Any]:
-        """As an entry has it."""
+        """Return the position as the fields of an entry."""
         own = f"{database.node_tag}:{self.etag}-{database.id}" if self.etag else ""
         return {"Seen": merge_vectors(self.seen, own), "Etags": {database.id: self.etag}}
 
 
 def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The body of a request that creates or updates a subscription, without its nulls. Raises: InvalidArgument."""
+    """Validate the body of a request to create or update a subscription, and drop its nulls.
+
+    Raises: InvalidArgument.
+    """
     if contains_secret(str(given.get(CONSUMERS))):  # This comes first, because the other refusals quote the value.
         raise InvalidArgument("a consumer must not be the secret of a token. Give the token's name or id.")
     options = typed(
@@ -148,7 +155,7 @@ def changes_consumers(options: Mapping[str, Any], entry: Entry) -> bool:
 
 
 def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any]:
-    """The fields of an entry that checked options set. Raises: InvalidArgument."""
+    """Convert validated options to the fields of an entry, including the start position. Raises: InvalidArgument."""
     settings = {field: options[field] for field in _SETTINGS if field in options}
     if settings.get("MentorNode") == "":
         settings["MentorNode"] = None
@@ -166,13 +173,14 @@ def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any
     etags = counts_of(seen)
     if etags.get(database.id, 0) > database.last_etag:
         raise InvalidArgument(f"'ChangeVector' must not be later than the database's last change, got '{start[:80]}'")
-    # `Etags` proves that an instance has come so far, and only that instance could confirm a later one.
+    # An etag in `Etags` asserts that its instance has come that far. Cap each at what is known here, since only that
+    # instance could confirm a later one.
     known = counts_of(database.change_vector) | {database.id: database.last_etag}
     return settings | {"Seen": seen, "Etags": {id: min(etag, known.get(id, 0)) for id, etag in etags.items()}}
 
 
 def imported(state: Mapping[str, Any]) -> dict[str, Any]:
-    """The options for a subscription of a dump. Its position and its node mean nothing in another database."""
+    """Return the options for a subscription from a dump, without its position and node, which mean nothing here."""
     kept = {field: state.get(field) for field in _SETTINGS if "Mentor" not in field}
     return kept | {"Name": state.get("SubscriptionName")}
 

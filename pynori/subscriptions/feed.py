@@ -1,8 +1,9 @@
-"""Hands the batches of one subscription to its workers, and stores how far they have come.
+"""The *feed* of one subscription, which hands batches to its workers and stores how far they have come.
 
-Each etag of the stream is done, in a batch that a worker has, or free. The position lies before the first that is not
-done. A batch whose worker leaves becomes free again. A document is with one worker at a time: its next version stays
-free until the batch with the previous one has ended.
+Each etag of the item stream is in one of three states: *done*, in a worker's unacknowledged batch, or *free*, which
+means that it has yet to be read. The stored position is just before the first etag that is not done. If a worker
+leaves, its batch becomes free again. A document is with only one worker at a time: its next version stays free until
+the batch with the previous version has ended.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from pynori.subscriptions.definitions import Entry, Position, Store
 
 
 class Strategy(StrEnum):
-    """What a worker does when the subscription has others."""
+    """What a new worker does if the subscription already has other workers."""
 
     OPEN_IF_FREE = "OpenIfFree"
     TAKE_OVER = "TakeOver"
@@ -49,7 +50,7 @@ class Worker:
     connected_at: str
     end: Callable[[PynoriError], None]  # tells the client why, and closes the connection
     probe: Callable[[], None]  # sends a heartbeat, which shows whether the client is still there
-    batch: Batch | None = None  # that it has not acknowledged
+    batch: Batch | None = None  # The batch that it has not yet acknowledged.
 
     def shown(self) -> dict[str, Any]:
         return {
@@ -60,7 +61,7 @@ class Worker:
 
 @dataclass(slots=True)
 class Totals:
-    """Of one subscription on this node, since the database was opened."""
+    """The counts of one subscription on this node, since the database was opened."""
 
     acknowledged: int = 0  # documents
     failed: int = 0
@@ -68,12 +69,12 @@ class Totals:
 
 
 class Feed:
-    """Exists while the subscription has workers on this node. Belongs to the database's event loop."""
+    """Distributes one subscription while it has workers on this node. Belongs to the database's event loop."""
 
     def __init__(
         self, entry: Entry, database: Database, host: Host, store: Store, totals: Totals, feed_count: Callable[[], int]
     ) -> None:
-        self.entry = entry  # the latest of its version
+        self.entry = entry  # Kept up to date. A change of its `Version` ends the feed.
         self.workers: list[Worker] = []
         self.waiting: list[Worker] = []
         self._database, self._host, self._store, self._totals = database, host, store, totals
@@ -85,7 +86,7 @@ class Feed:
         self._news.set()
         self._vacancy = asyncio.Event()
         self._is_behind = False  # the last read has not come to the end
-        self._is_unstored = False  # it has passed over documents since the position was stored
+        self._is_unstored = False  # Documents were skipped since the position was last stored.
         self._stored_ms = self._delivered_ms = host.clock.monotonic_ms()
 
     def wake(self) -> None:
@@ -94,7 +95,10 @@ class Feed:
     # ---- workers
 
     async def admit(self, worker: Worker) -> None:
-        """Return when it may work. Call `leave` in any case. Raises: SubscriptionInUse."""
+        """Wait until a worker may receive batches, as its strategy decides. Raises: SubscriptionInUse.
+
+        The caller must call `leave` afterwards, even if this fails.
+        """
         self.waiting.append(worker)
         for other in list(self.workers):
             if worker.strategy is Strategy.TAKE_OVER or other.id == worker.id:
@@ -132,7 +136,10 @@ class Feed:
     # ---- batches
 
     async def next_batch(self, worker: Worker) -> Batch | None:
-        """Wait for documents. None: there are none, and the worker does not wait. Raises: PynoriError."""
+        """Wait for the worker's next batch. Raises: PynoriError.
+
+        Return None if no documents are left and the worker has asked to end in that case.
+        """
         while True:
             async with self._reading:
                 if not worker.ends_when_empty:
@@ -150,7 +157,7 @@ class Feed:
             elif len(self._free) == 1:
                 await self._store_position()
                 return None
-            else:  # the rest waits for other workers
+            else:  # What is left is blocked by the batches of other workers.
                 await self._wait_for_news()
 
     async def _wait_for_news(self) -> None:
@@ -161,13 +168,16 @@ class Feed:
             await self._store_when_due()
 
     async def _pause(self) -> None:
-        """Many subscriptions whose conditions nothing meets must not all read after each commit."""
+        """Sleep after an empty read, so that many subscriptions that match nothing do not all read after each commit.
+
+        The pause grows with the time since the last delivery, up to a limit that grows with the number of feeds.
+        """
         idle_ms = self._host.clock.monotonic_ms() - self._delivered_ms
         await asyncio.sleep(min(idle_ms / 10, (self._feed_count() - 1) * limits.SUBSCRIPTION_PAUSE_MS) / 1_000)
         await self._store_when_due()
 
     async def _read(self, worker: Worker) -> Batch:
-        """Take the next documents out of what is free."""
+        """Read the next batch from the free ranges: on the event loop if that is quick, and otherwise in a thread."""
         self._news.clear()
         ranges, is_concurrent = list(self._free), worker.strategy is Strategy.CONCURRENT
         busy = b"".join(each.batch.claims for each in self.workers if each.batch) if is_concurrent else None
@@ -182,7 +192,7 @@ class Feed:
         self._is_behind = not batch.is_complete and batch.count > limits.SUBSCRIPTION_STEP_ITEMS
         if not batch.is_complete:
             self._news.set()
-        given_back = set(self._free).difference(ranges)  # during the read
+        given_back = set(self._free).difference(ranges)  # Ranges that leaving workers freed during the read.
         self._free = sorted([*given_back, *batch.left])
         worker.batch = batch if batch.count else None
         self._note_failures(batch.failures)
@@ -195,7 +205,7 @@ class Feed:
             log.warn("subscriptions", f"{self.entry['SubscriptionName']}: {failures[0]}", db=self._database.name)
 
     async def acknowledge(self, worker: Worker) -> None:
-        """Returns when the position is durable. Raises: PynoriError."""
+        """Mark the worker's batch as done, and return when the position is durable. Raises: PynoriError."""
         assert worker.batch is not None
         self._totals.acknowledged += worker.batch.count
         worker.batch = None

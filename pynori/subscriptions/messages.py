@@ -1,4 +1,8 @@
-"""Makes the messages of a batch that the engine cannot write alone: scripts, projections, revisions and includes."""
+"""Builds the messages of a subscription's batch in Python, for the cases that the engine cannot write by itself.
+
+Those are queries with scripts, projections, revisions or includes, and deletions. Each result becomes one `Data`
+message, and the includes follow at the end of the batch. PROTOCOL.md has the formats.
+"""
 
 from __future__ import annotations
 
@@ -27,16 +31,17 @@ from pynori.queries.scripts import UNNAMED, QueryScripts
 from pynori.queries.values import Values
 from pynori.rql.ast import Query
 
-FAILURES = (JavaScriptError, ExpressionError, InvalidQuery)  # for which one document is to blame
+# The errors that fail only one document, not the subscription.
+FAILURES = (JavaScriptError, ExpressionError, InvalidQuery)
 _PROJECTED = b'"@projection":true}}'
 _BARE_METADATA = b'"@metadata":{' + _PROJECTED
-# What a projection has of its document's metadata. With the name of its class, a client would build that class of it.
+# The metadata that a projection keeps. The class name is left out, or a client would try to build that class from it.
 _IDENTITY = ("@id", "@change-vector", "@flags", "@last-modified")
 _BEYOND_ASCII = re.compile(r"[^\x00-\x7f]+")
 
 
 class RevisionPair(NamedTuple):
-    """A revision and the one before it, in the place of a stored document."""
+    """A revision and its predecessor, as `{"Previous": ..., "Current": ...}`. It stands in for a stored document."""
 
     etag: int
     id: str
@@ -57,7 +62,7 @@ Selected = Version | StreamItem | Departure  # the last two are deletions
 
 
 class Renderer:
-    """For one batch. Blocks, so it belongs in a thread. Raises: InvalidQuery."""
+    """Filters and projects the documents of one batch. Blocks, so it belongs in a thread. Raises: InvalidQuery."""
 
     def __init__(self, query: Query, database: Database, snapshot: DocumentSnapshot, now: datetime) -> None:
         def compare_exchange(key: str) -> dict[str, Any] | None:
@@ -78,7 +83,7 @@ class Renderer:
         self._includes = Includes(IncludeClause(query), values, scripts.included, are_whole=are_documents)
 
     def check_scripts(self) -> None:
-        """Raises: InvalidQuery when the JavaScript does not compile."""
+        """Raise InvalidQuery if the query's JavaScript does not compile."""
         query = self._query
         script = query.select.script if query.select is not None else None
         if script is not None or query.declarations:
@@ -89,7 +94,7 @@ class Renderer:
                 raise InvalidQuery(f"the query contains an invalid script: {error}") from error
 
     def messages(self, versions: Sequence[Version]) -> list[bytes]:
-        """The messages of each version, joined; b"" where the query passes it over. Raises: one of FAILURES."""
+        """Return for each version its concatenated messages, or b"" if it is filtered out. Raises: one of FAILURES."""
         snapshot, includes = self._snapshot, self._includes
         rows = passed = [Row(snapshot, each.id, stored=each) for each in versions]
         if self._filter is not None:
@@ -108,7 +113,7 @@ class Renderer:
         return [made.get(row, b"") for row in rows]
 
     def _completed(self, row: Row, results: list[bytes]) -> Iterator[bytes]:
-        """A worker needs the id and the change vector of the document, whatever a script has returned."""
+        """Yield a message for each result, adding the document's id and change vector, which a worker always needs."""
         for result in results:
             if result == b"false":
                 continue
@@ -123,7 +128,7 @@ class Renderer:
             yield encode({"Type": "Data", "Data": data})
 
     def included(self) -> bytes:
-        """The messages that follow the documents. Raises: LimitExceeded."""
+        """Return the messages with the includes, which follow the documents. Raises: LimitExceeded."""
         text, includes = b"", self._includes
         if includes.paths or self._scripts.included:
             text = b'{"Type":"Includes","Includes":{%b}}' % b"".join(includes.write(self._snapshot))
@@ -164,7 +169,10 @@ def pair_of(previous: bytes | None, current: bytes | None, head: StreamItem) -> 
 
 
 def in_ascii(text: bytes) -> bytes:
-    """The same JSON with escapes, because RavenDB's Python client decodes each packet on its own."""
+    """Escape all non-ASCII characters in JSON.
+
+    RavenDB's Python client decodes each packet on its own, so it would fail on a character that is split between two.
+    """
     if text.isascii():
         return text
     return _BEYOND_ASCII.sub(lambda found: json.dumps(found[0])[1:-1], text.decode(errors="surrogatepass")).encode()

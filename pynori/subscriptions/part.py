@@ -1,7 +1,9 @@
-"""The subscriptions of an open database: their administration, their feeds, and the tombstones that they need.
+"""Manages the subscriptions of an open database: creates and changes them, admits workers, and reports their status.
 
-A subscription without a worker costs nothing but its entry. One listener serves all feeds, and wakes only those whose
-collection has changed.
+A subscription's *entry* is its stored definition and position. While it has workers on this node, it also has a *feed*
+(`feed.py`). One listener serves all feeds, and wakes only those whose collection has changed. A subscription that
+delivers deletions has a *hold* on every instance, which keeps the tombstones that it has not yet delivered. Any other
+subscription without workers costs nothing but its entry.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ from pynori.subscriptions.definitions import (
 from pynori.subscriptions.feed import Feed, Totals, Worker
 from pynori.subscriptions.messages import Renderer
 
-EVERY_COMMIT = b""  # in the place of a collection's key
+EVERY_COMMIT = b""  # Used as the collection's key for feeds that any commit may concern.
 
 
 class Moved(Unavailable):
@@ -81,7 +83,7 @@ class _CountedLag(NamedTuple):
 
 
 class Subscriptions(Part):
-    """Belongs to the database's event loop."""
+    """The subscriptions of one database. Belongs to the database's event loop."""
 
     def __init__(self, database: Database, tasks: TaskRunner, store: Store) -> None:
         self.database = database
@@ -108,7 +110,7 @@ class Subscriptions(Part):
             self.changed(name)
 
     def changed(self, name: str) -> None:
-        """The entry of this lower-case name is new, different or gone."""
+        """React to the creation, change or deletion of the entry with this lower-case name."""
         entry = self.store.get(name)
         if entry is None:
             self._totals.pop(name, None)
@@ -123,6 +125,7 @@ class Subscriptions(Part):
         self._assign()
 
     def _review(self, feed: Feed, entry: Entry | None) -> None:
+        """Give a feed its changed entry, and disconnect workers that may no longer be served or have been dropped."""
         before = feed.entry
         try:
             entry = self._served(before["SubscriptionName"], entry)
@@ -168,7 +171,7 @@ class Subscriptions(Part):
         return self.host.clock.now()
 
     async def catch_up(self) -> None:
-        """Hear of a subscription that another node has just created."""
+        """Catch up with the cluster's state, in case another node has just created a subscription."""
         if self.host.has_majority():
             await self.host.confirm_majority()
 
@@ -176,7 +179,9 @@ class Subscriptions(Part):
         return self.store.get(name)
 
     def join(self, name: str) -> Feed:
-        """The feed for a new worker, who calls `admit` at once and `leave` at the end. Raises: PynoriError."""
+        """Return the feed for a new worker, which must call `admit` at once and `leave` at the end. Raises:
+        PynoriError.
+        """
         if self._is_closed:
             raise DatabaseClosed(f"'{self.database.name}' was closed")
         entry, key = self._served(name, self.store.get(name)), name.lower()
@@ -202,7 +207,9 @@ class Subscriptions(Part):
             self._forget(feed)
 
     def _served(self, name: str, entry: Entry | None) -> Entry:
-        """Raises: PynoriError unless this node serves the workers now."""
+        """Return the entry if this node may serve its workers now, and otherwise raise the PynoriError that says why
+        not.
+        """
         if self.store.is_gone():
             raise DatabaseDoesNotExist(self.database.name)
         if entry is None:
@@ -231,6 +238,7 @@ class Subscriptions(Part):
                 self.database.unlisten(self._committed)
 
     def _committed(self) -> None:
+        """Wake the feeds whose collections a commit has changed."""
         if self.database.failure is not None or (last_etag := self.database.last_etag) == self._last_etag:
             return
         self._last_etag, changed = last_etag, [EVERY_COMMIT]
@@ -245,11 +253,14 @@ class Subscriptions(Part):
     # ---- administration
 
     def known(self, name: str = "", id: int = 0) -> Entry:
-        """By its id if one is given. Raises: SubscriptionDoesNotExist."""
+        """Return an entry by its id if one is given, and otherwise by name. Raises: SubscriptionDoesNotExist."""
         return self.store.known(name, id)
 
     async def create(self, given: Mapping[str, Any], request: str = "") -> Entry:
-        """given: RavenDB's SubscriptionCreationOptions. request: as in Store. Raises: PynoriError."""
+        """Create a subscription from RavenDB's SubscriptionCreationOptions, and return its entry. Raises: PynoriError.
+
+        `request` is an id that makes a repeated call apply only once.
+        """
         options = checked_options(given)
         entry = {**self._defaults, **await self._settings(options)}
         if not consumers_of(entry):
@@ -263,7 +274,7 @@ class Subscriptions(Part):
     async def update(
         self, given: Mapping[str, Any], request: str = "", authorize: Callable[[Entry], None] = lambda entry: None
     ) -> tuple[Entry, bool]:
-        """given: RavenDB's SubscriptionUpdateOptions. Also returns whether anything has changed.
+        """Apply RavenDB's SubscriptionUpdateOptions. Return the entry, and whether anything has changed.
 
         `authorize` raises Forbidden unless the caller may change the present entry.
         """
@@ -317,7 +328,7 @@ class Subscriptions(Part):
         await self.store.change("delete", {"name": name})
 
     async def preview(self, given: Mapping[str, Any], count: int) -> Batch:
-        """The first batch of a subscription with these options. Raises: PynoriError."""
+        """Return the first batch that a subscription with these options would deliver. Raises: PynoriError."""
         entry = {**self._defaults, **await self._settings(checked_options(given))}
         await self._check(entry, {})
         etag, seen = Position.of(entry, self.database)
@@ -361,7 +372,7 @@ class Subscriptions(Part):
 
     @with_our_errors
     def statuses(self, entries: Sequence[Entry]) -> list[dict[str, Any]]:
-        """The state of each with its lag and its workers. They share one budget for counting."""
+        """Return the state of each subscription with its lag and workers. They share one budget for counting lags."""
         steps_max = max(1, limits.SUBSCRIPTION_LAG_ITEMS_MAX // max(1, len(entries)))
         with DocumentSnapshot(self.database.store) as snapshot:
             return [self._status(entry, self._lag(entry, snapshot, steps_max)) for entry in entries]
