@@ -147,8 +147,7 @@ class Index:
         # still to be found.
         self.values_seen = -1
         self.errors: list[IndexingError] = []
-        # The errors of groups that failed when the parts of all shards were merged. They are not stored.
-        self.merge_errors: list[IndexingError] = []
+        self.merge_errors: list[IndexingError] = []  # Errors from merging the groups of all shards. Not stored.
         if store is not None:
             with store.read() as snapshot:
                 self.progress = IndexProgress.read(snapshot)
