@@ -262,7 +262,7 @@ def make_maps(definition: IndexDefinition, runner: ProgramRunner, value_of: Load
     """Compile the maps of a definition. Raises: CompilationError.
 
     value_of: returns the JSON of the compare-exchange value with a key.
-    realm: passed on to the scripts' `Program`. Callers give the database's id.
+    realm: the owner of the scripts, normally the database's id. Two realms never share a JavaScript context.
     """
     if definition.type.startswith("JavaScript"):
         return ScriptMaps(definition, runner, value_of, realm)
