@@ -39,7 +39,8 @@ if TYPE_CHECKING:
     from pynori.queries.results.execution import Execution, Facts
     from pynori.runtime.time.clock import Clock
 
-SHRINKING_AFTER_RACE = 8  # other patches wait during each lost attempt, so there must be few
+# A transaction that loses a race shrinks by this factor. Other patches wait during each attempt, so there must be few.
+SHRINKING_AFTER_RACE = 8
 # The .NET client makes an object of this class of each entry of `Details`.
 DETAILS_CLASS = "Raven.Client.Documents.Operations.BulkOperationResult+{}Details, Raven.Client"
 
@@ -104,6 +105,7 @@ async def run(
 
 
 def refuse_stale(facts: Facts, options: ByQueryOptions) -> None:
+    """Raise OperationFailed if the index is stale and the client has not allowed that."""
     if facts.is_stale and not options.allow_stale:
         raise OperationFailed(
             f"Cannot perform bulk operation. Index '{facts.index_name}' is stale; "
@@ -112,6 +114,7 @@ def refuse_stale(facts: Facts, options: ByQueryOptions) -> None:
 
 
 def refuse_groups(finds_groups: bool) -> None:
+    """Raise OperationFailed if the query's results are not documents, and so cannot be changed."""
     if finds_groups:
         raise OperationFailed(
             "Cannot execute bulk operation on Map-Reduce indexes, nor on those over counters or time series: "
@@ -178,9 +181,10 @@ def patching(
     database: Database, query: Query, parameters: Mapping[str, Any], threads: QueryThreads | None = None,
     details: bool = True,
 ) -> Work:  # fmt: skip
-    """Run the query's `update` script over documents. Raises InvalidQuery when it has none.
+    """Return the Work that runs the query's `update` script on documents. Raises InvalidQuery if there is none.
 
-    threads: in which many documents are patched at once. details: the work returns its entries.
+    With `threads`, many documents are prepared at once in a thread (`mass_patch.py`). Without `details`, the Work need
+    not return an entry for each document.
     """
     return _Patching(database, patch_script(query, parameters), threads, details)
 
@@ -216,7 +220,7 @@ class _Patching:
         self._ahead: PatchedPart | None = None
         self.following: list[str] = []
         self.processed = 0
-        self._transaction_size = BY_QUERY_BATCH  # of `_one_by_one`
+        self._transaction_size = BY_QUERY_BATCH  # How many patches `_one_by_one` puts into a transaction.
 
     def __call__(self, ids: list[str]) -> Awaitable[list[dict[str, Any]]]:
         return self._work(ids, jobs.current())
@@ -238,19 +242,25 @@ class _Patching:
         ]
 
     async def _prepare(self, ids: list[str], job: jobs.Job | None) -> PatchedPart:
-        # A step of its own lifts a query's time limit: each call of the script has one.
+        # Use a separate step, so that the query's timeout does not apply. Each call of the script has its own.
         prepare = partial((job or jobs.Job()).step, partial(self._mass.prepare, ids))
         return await self._threads.run(prepare, job) if self._threads else PatchedPart(ids)
 
     async def _write(self, part: PatchedPart, following: list[str], job: jobs.Job | None) -> Sequence[object]:
+        """Write a prepared part, and meanwhile prepare the `following` ids.
+
+        Fall back to single patches on a conflict.
+        """
         if part.batch is not None:
             writing = self._database.submit(part.batch)
             try:
                 if following and self._mass.is_independent:
-                    with suppress(PynoriError):  # it is prepared again, and fails once this part is counted
+                    # The error recurs on the next attempt, after this part has been counted.
+                    with suppress(PynoriError):
                         self._ahead = await self._prepare(following, job)
             finally:
-                await asyncio.gather(writing, return_exceptions=True)  # an operation that has ended writes nothing more
+                # Wait even if cancelled, so that nothing is written after the operation has ended.
+                await asyncio.gather(writing, return_exceptions=True)
             with suppress(Conflict):  # another write came between
                 written = writing.result()
                 self.processed += len(part.ids)

@@ -1,4 +1,7 @@
-"""Says what the result of a query depends on besides the documents: time, random numbers, the cluster's values."""
+"""Finds what a query's result depends on besides the documents: the time, random numbers or compare-exchange values.
+
+Such a result can change without any write to the database, so its etag and its caching have to account for that.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ _WITHOUT_SCRIPTS: Final = facts_of()
 
 
 def script_facts(query: Query) -> ScriptFacts:
-    """Return the facts of all JavaScript in a query."""
+    """Return what the JavaScript in a query uses, such as global names and parameters."""
     sources = [declaration.script for declaration in query.declarations]
     if sources:  # A call among the arguments of a declared function runs as JavaScript, as in `f(Date.now())`.
         sources += [f"{name}()" for name in sorted(query.called_names)]

@@ -1,10 +1,13 @@
-"""Documents as JSON text: cuts out what a path names, so that numbers keep their digits.
+"""Extracts ("cuts") the value at a path from a document's JSON text without decoding it, so numbers keep their digits.
 
-A part of a path that ends in `[]` enters an array, and the rest of the path gives an array of what each item has. A
-part `[n]` takes one item. What is missing is None; null is the text `null`. `[]` behind an object enters its entries,
-each with `Key` and `Value`, unless only the object itself has the next name. Where nothing is stored under a name, it
-may be computed (pynori/rql/members.py). Where nothing is nested under a name, the dots after it may belong to the name
-of a property.
+A result is JSON text too. A missing value is None, and null is the text `null`. A path is a list of parts:
+
+- `Lines[]` enters an array. The rest of the path is applied to each item, and gives an array.
+- `Lines[2]` takes one item.
+- `[]` after an object enters its entries, each with `Key` and `Value`. The exception is a next name that the object has
+  and none of its values do, which is read from the object itself.
+- A name that is not stored may be computed, such as the length of an array (pynori/rql/members.py).
+- If nothing is nested under `a`, the path `a.b` may mean a property whose name contains the dot.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ METADATA = "@metadata"
 
 
 def strict(text: str) -> bytes:
-    """JSON that a client has written into a string, with single quotes and bare NaN as request bodies may have them."""
+    """Convert JSON from a client's string to standard JSON. Like a request body, it may have single quotes and NaN."""
     json = text.encode(errors="replace")
     return strict_json(json) or json
 
@@ -40,7 +43,7 @@ def fields_of(json: bytes) -> RawObject:
 
 
 def cut(fields: RawObject, parts: Sequence[str]) -> bytes | None:
-    """The JSON text at a path. fields: the properties of the object in which the path begins."""
+    """Return the JSON text at a path, or None. `fields` are the properties of the object where the path begins."""
     if len(parts) == 1 and not parts[0].endswith("]"):
         found = fields.get(parts[0])
         return None if found is None else bytes(found)
@@ -99,10 +102,10 @@ def _has_name(text: bytes, name: str) -> bool:
 
 
 def _cut_items(items: Iterable[bytes | msgspec.Raw], rest: Sequence[str], missing: bytes | None) -> bytes:
-    """An array of what each item has at a path. missing: what stands for an item that has nothing there."""
+    """Return an array of each item's value at a path. An item without one gives `missing`, or nothing for None."""
     found = []
     for item in map(bytes, items):
-        # An item without the `Count` of `Lines[].Count` lacks it: its properties are not counted.
+        # In `Lines[].Count`, an object without a stored `Count` has no value. Its properties are not counted.
         value = (cut(_object(item), rest) if item.startswith(b"{") else _cut_below(item, rest)) or missing
         if value is not None:
             # Arrays of arrays come out flat, as the terms of an index over the same path do.
@@ -111,7 +114,7 @@ def _cut_items(items: Iterable[bytes | msgspec.Raw], rest: Sequence[str], missin
 
 
 def split_part(part: str) -> tuple[str, int | str | None]:
-    """A part's name, and how the array of that name is entered: None, "[]" for all items, or the number of one."""
+    """Split a part of a path into its name and its index: None, "[]" for all items, or the number of one item."""
     if not part.endswith("]"):
         return part, None
     name, bracket, inner = part[:-1].rpartition("[")

@@ -19,7 +19,7 @@ Choice = TypeVar("Choice", bound=Enum)
 
 
 class Options:
-    """The options of one function. They are found by their folded names. what: the function's name for errors."""
+    """The options of one function, found regardless of case and underscores. `what` names the function in errors."""
 
     __slots__ = ("_values", "what")
 

@@ -1,6 +1,7 @@
-"""One query as a client sends it: text, parameters, page and waits, from a JSON body or a query string.
+"""`QueryRequest`, one query as a client sends it: its text, parameters, page and options.
 
-Both forms become a `QueryRequest`; null means absent, durations come as TimeSpan texts or as milliseconds.
+It is parsed from a JSON body, or from a URL's query string in the same form. Null means that an option is absent, and a
+duration is a .NET TimeSpan string or a number of milliseconds.
 """
 
 from __future__ import annotations
@@ -41,15 +42,15 @@ class QueryRequest:
     parameters: Mapping[str, Any] = field(default_factory=dict)
     start: int = 0
     page_size: int = PAGE_SIZE_MAX
-    wait_ms: int | None = None  # wait so long for an index that is up to date; None: answer at once
+    wait_ms: int | None = None  # How long to wait for the index to catch up. None: do not wait.
     disable_caching: bool = False
     skip_duplicate_checking: bool = False
     projection: ProjectionBehavior = ProjectionBehavior.DEFAULT
     metadata_only: bool = False
     debug: str = ""  # "entries" or "explain"
     time_series_names: bool = False
-    streams: bool = False  # the answer is one of /streams/queries
-    patches: bool = False  # the `update` of the text is carried out
+    streams: bool = False  # The request came to /streams/queries.
+    patches: bool = False  # The request is a patch by query, so its `update` clause is allowed.
     # The original JSON of the parameters whose digits a float may have lost.
     written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
     exact_numbers: bool = False  # conditions compare those digits too
@@ -58,12 +59,12 @@ class QueryRequest:
 
     @property
     def exact_parameters(self) -> Mapping[str, Any]:
-        """The parameters for results and scripts. Only for encoding, which gives each number all its digits."""
+        """The parameters for results and scripts, with all digits. Some are raw JSON, so use this only for encoding."""
         return {**self.parameters, **self.written} if self.written else self.parameters
 
     @property
     def is_long(self) -> bool:
-        """Whether its text or its values alone are too many for the event loop."""
+        """Whether its text or its parameters are too large to parse and plan on the event loop."""
         count = sum(len(each) for each in self.parameters.values() if isinstance(each, list))
         return count > LOOP_ITEMS_MAX or len(self.text) > QUERY_SHORT_TEXT_SIZE_MAX
 
@@ -108,7 +109,10 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
 
 
 def parameters_from_text(text: str) -> tuple[dict[str, Any], bytes]:
-    """The parameters of a query string, one JSON object, and the `json` for `from_body` that has them."""
+    """Parse the parameters of a query string, which are one JSON object.
+
+    Also return a body that contains them, to be passed to `from_body` as `json`.
+    """
     json = strict(text or "{}")
     try:
         value = msgspec.json.decode(json)

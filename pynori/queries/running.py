@@ -1,6 +1,6 @@
-"""The queries that a database is answering now: clients can list them and end them.
+"""Tracks the queries that a database is running, so that clients can list and cancel them.
 
-A query is listed while it holds its snapshots. Any thread may use this.
+A query is listed while it holds its snapshots. Any thread may use this module.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ class RunningQuery:
         self.request = request
         self.started = started
         self.began_ms = began_ms
-        self.asked_ms = began_ms  # before it waited for its index
-        self.matched_ms = 0.0  # 0: it has not
-        self.results: int | None = None  # of its response, where that is known
+        self.asked_ms = began_ms  # When the request arrived, before the wait for its index.
+        self.matched_ms = 0.0  # When matching finished, or 0 until then.
+        self.results: int | None = None  # The number of results in its response, if known.
         self.is_streaming = is_streaming
         self.job = job or Job()
 
     def check(self) -> None:
-        """Raises OperationCanceled when a client has ended the query, and what else ends its job."""
+        """Raise OperationCanceled if a client has cancelled the query, or whichever other error ends its job."""
         self.job.check()
 
 
@@ -51,7 +51,7 @@ _numbers = itertools.count(1)  # shared by all databases, so that no two shards 
 
 
 class RunningQueries:
-    """Those of one database."""
+    """The running queries of one database."""
 
     def __init__(self) -> None:
         self.on_end: Callable[[RunningQuery], None] | None = None
@@ -73,7 +73,7 @@ class RunningQueries:
             self.on_end(query)
 
     def all(self) -> list[RunningQuery]:
-        """The oldest first."""
+        """Return the running queries, the oldest first."""
         with self._lock:
             return list(self._running.values())
 

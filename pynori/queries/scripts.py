@@ -1,8 +1,11 @@
-"""JavaScript within queries: object literals, declared functions, regular expressions, sorters.
+"""Runs the JavaScript within queries: projections, declared functions, regular expressions and custom sorters.
 
-An expression runs over a batch of rows in one call of the script engine. Its names are the query's alias, the aliases
-of `load` and the declared functions; a parameter is `$name`. It loads documents from the snapshot that the whole query
-sees.
+An expression runs on a batch of rows at once. It can use the query's alias, the aliases of `load`, the declared
+functions, and parameters as `$name`. It loads documents from the snapshot that the whole query uses.
+
+There are three ways to run it, from the fastest to the most general. A *simple* script runs as native steps, without
+the JavaScript engine. A *plain* call only computes a value, so many can run in one call of that engine (`PlainCalls`).
+Both return b"" for a row that they cannot handle, and `QueryScripts.run` then makes a full call for it.
 """
 
 from __future__ import annotations
@@ -62,9 +65,14 @@ class QueryScripts:
         self, query: Query, parameters: Mapping[str, Any], documents: DocumentSnapshot, scripts: Scripts,
         sorters: Mapping[str, str], value_of: Load, realm: str = "",
     ) -> None:  # fmt: skip
-        """sorters: the code of the registered ones by name. value_of: as in `call_all`. realm: as in Program."""
+        """Prepare to run the scripts of a query.
+
+        sorters: the code of the custom sorters, by name.
+        value_of: returns the JSON of the compare-exchange value with a key.
+        realm: the owner of the scripts, normally the database's id. Two realms never share a JavaScript context.
+        """
         self._query = query
-        self.answers = ANSWERS  # to the questions of scripts
+        self.answers = ANSWERS  # The functions that serve a script's reads of counters and other extensions.
         self._loaded_aliases = [load.alias for load in query.loads]
         self.has_loads = bool(query.loads)
         self._parameters = parameters
@@ -76,7 +84,10 @@ class QueryScripts:
         self._realm = realm
 
     def runner(self, text: str, *further: str) -> Expression:
-        """An expression to run over rows. further: the name of a value that comes with each row."""
+        """Return an Expression for some JavaScript.
+
+        `further` names an extra variable that gets a value for each row.
+        """
         program = query_program(self._query, text, further, self._realm)
         arguments = encode(self._parameters)
         return Expression(program, arguments, self, self.plain_calls(program, arguments))
@@ -86,7 +97,7 @@ class QueryScripts:
         return PlainCalls(self._process, program, arguments, self.load, self._documents)
 
     def find(self, pattern: str, texts: Sequence[str]) -> Sequence[bool]:
-        """Tells of each text whether the regular expression is found in it. Raises JavaScriptError."""
+        """Return for each string whether the regular expression occurs in it. Raises JavaScriptError."""
         arguments = encode({"pattern": pattern, "texts": texts})
         (outcome,) = self._call(FINDER, [document_input(b"{}", None, arguments)])
         found: list[bool] = msgspec.json.decode(outcome)
@@ -132,7 +143,10 @@ class QueryScripts:
         return [None if each is None else encode(each) for each in map(row.loaded.get, self._loaded_aliases)]
 
     def _call(self, program: Program, inputs: Sequence[Input]) -> Iterator[bytes]:
-        """Raises JavaScriptError, and ScriptWouldBlock on the event loop when the calls belong into a child."""
+        """Yield a program's result for each input.
+
+        Raises JavaScriptError, and on the event loop ScriptWouldBlock if the calls have to go to a child process.
+        """
         for outcome in call_all(self._process, program, inputs, self.load, self._value_of):
             if isinstance(outcome, JavaScriptError):
                 raise outcome
@@ -158,13 +172,13 @@ class Expression:
         return self._plain.is_short
 
     def begin(self, rows: Sequence[Row]) -> bool:
-        """As in ScriptRunner."""
+        """Start on rows ahead of `run`, as `ScriptRunner.begin` describes."""
         if self._has_further_names or not self._plain.is_proven or not rows or any(row.kept for row in rows):
             return False
         return self._plain.begin([row.json or b"{}" for row in rows])
 
     def forget_begun(self) -> None:
-        """As in ScriptRunner."""
+        """Discard the rows that `begin` has started on."""
         self._plain.forget_begun()
 
     def run(self, rows: Sequence[Row]) -> list[bytes]:
@@ -172,9 +186,10 @@ class Expression:
         return list(self.results(rows))
 
     def results(self, rows: Sequence[Row], further: Sequence[bytes] = ()) -> Iterator[bytes]:
-        """Yield the JSON for each row, up to an error, as QueryScripts.run does with `further`.
+        """Yield the JSON result for each row, and raise JavaScriptError at a row for which the script fails.
 
-        A projection, which has none, reads the fields that it names from the index where that stores them.
+        `further` has the JSON of the extra variable for each row. Without it, the expression is a projection, and sees
+        the index's stored fields in place of the document's.
         """
         if not rows:
             return iter(())
@@ -187,7 +202,7 @@ class Expression:
             return self._completed(rows, self._run_simple_with_loaded(rows))
         if self._has_further_names or (has_kept and _takes_whole_document(self._program)):
             return self._completed(rows, self._run_lines(rows, [row.kept for row in rows]))
-        if has_kept:  # the script cannot tell them from the document's own
+        if has_kept:  # Merge the stored fields into the document. The script only reads it by name.
             words = frozenset(facts_of(*self._program.sources).words)
             rows = [row.with_kept(words) for row in rows]
         return self._completed(rows, self._plain.run([row.json or b"{}" for row in rows]))
@@ -257,7 +272,7 @@ class Expression:
         return [b"" if b'"@' in result else result for result in self._plain.run_steps(lines)]
 
     def _completed(self, rows: Sequence[Row], results: list[bytes], further: Sequence[bytes] = ()) -> Iterator[bytes]:
-        """The engine makes the results that are missing."""
+        """Fill in the empty results by running full calls for their rows."""
         if all(results):
             return iter(results)
         left = [row for row, result in zip(rows, results, strict=True) if not result]

@@ -65,12 +65,12 @@ FROM_DOCUMENTS = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FROM_DOCU
 
 
 class Stages(NamedTuple):
-    """What reads the documents, finds the matches and makes the results of a query. A shard has stages of its own."""
+    """The replaceable steps of a query: opening the documents, matching, and building results. A shard has its own."""
 
     open_documents: Callable[[Database], DocumentSnapshot] = methodcaller("snapshot")
     indexed: Callable[..., IndexedQuery] = IndexedQuery
     execution: Callable[..., Execution] = Execution
-    answers: Answers = ANSWERS  # to questions about the extensions of documents
+    answers: Answers = ANSWERS  # Serves reads of counters and other extensions.
     series_elsewhere: RunElsewhere | None = None
 
 

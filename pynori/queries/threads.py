@@ -1,8 +1,11 @@
-"""Runs queries in threads, a few for each database, so that a long query delays only long ones of its own database.
+"""Runs queries in threads, or on the event loop if they are known to be short.
 
-The event loop makes answers that are known to be short (pace.py), and hands over to a thread when one is long after
-all. Of a long answer a thread makes some pieces at a time, and the event loop gives them out. A query ends when the
-task that waits for it is cancelled.
+`Pace` remembers which query texts have been short. A query that turns out to be long on the loop starts again in a
+thread. Each database gets a *share* of a few threads, so a long query delays only other long queries of the same
+database.
+
+A thread produces a long response a few pieces at a time, and the event loop sends them. A query ends when the task that
+waits for it is cancelled.
 """
 
 from __future__ import annotations
@@ -46,19 +49,22 @@ def leave_the_loop() -> None:
 
 
 class QueryThreads:
-    """The threads for the queries of a server. pace: knows which queries need none."""
+    """The threads for the queries of a server. `pace` knows which queries are short enough to need none."""
 
     def __init__(self, time_ms: int = QUERY_TIME_MS_DEFAULT) -> None:
-        """time_ms: the CPU time of one call in a thread."""
+        """`time_ms` limits the CPU time of one call in a thread."""
         self.pace = Pace()
         self._time_ms = time_ms
         self._executor = ThreadPoolExecutor(QUERY_THREADS_MAX, thread_name_prefix="pynori-query")
         self.shares = QueryShares()
-        self._waiting: Counter[str] = Counter()  # for a share, by text
+        self._waiting: Counter[str] = Counter()  # How many queries of each text wait for a share.
 
     @cached_property
     def workers(self) -> Workers | None:
-        """For brief prepared queries; None with one processor, or without a free descriptor."""
+        """The engine's threads for short prepared queries.
+
+        None with one processor, or without a free file descriptor.
+        """
         loop = self._loop = asyncio.get_running_loop()
         try:
             workers = Workers(processors(), loop.create_future) if processors() > 1 else None
@@ -74,7 +80,11 @@ class QueryThreads:
         return await self._in_thread(call, job, await self.shares.take(job.owner))
 
     async def _in_thread(self, call: Callable[[], Result], job: Job, give_back: Callable[[], None]) -> Result:
-        """The thread wakes the caller itself: each further callback would wait for one more pass of a busy loop."""
+        """Run a call in a thread, and call `give_back` to release its share when it ends.
+
+        The thread completes the caller's future with a single callback. Each further one, as `run_in_executor` needs,
+        would wait for another pass of a busy loop.
+        """
         loop = asyncio.get_running_loop()
         waiter: asyncio.Future[Result] = loop.create_future()
         has_ended = False
@@ -107,14 +117,14 @@ class QueryThreads:
             raise from_engine(error) from error
 
     def _late(self) -> Exception:
-        # Not a timeout's status, at which clients would give the same work to the next node.
+        # Do not report a timeout, after which clients would send the same query to the next node.
         return OperationCanceled(
             f"the query took longer than Databases.QueryTimeoutInSec ({self._time_ms / 1_000:g} s). "
             "Narrow the query, or raise the setting."
         )
 
     async def answer(self, text: str, clock: Clock, call: Callable[[], Result], job: Job | None = None) -> Result:
-        """Run the call that answers a query: on the event loop when runs of this text are short, else in a thread."""
+        """Run the call for a query: on the event loop if its text has been short before, and otherwise in a thread."""
         job = job or Job()
         self.shares.note(job.owner)
         text = job.owner + text
@@ -153,7 +163,10 @@ class QueryThreads:
             self.pace.note(text, taken_ms, used_ms if is_in_thread else None)
 
     async def _wait_for_share(self, text: str, job: Job) -> Callable[[], None]:
-        """Later queries of the text wait behind this one. If they passed it on the loop, they would starve it."""
+        """Wait for a share of the threads, and return the function that releases it.
+
+        Later queries with this text queue behind this one. If they overtook it on the loop, they would starve it.
+        """
         self._waiting[text] += 1
         try:
             return await self.shares.take(job.owner)
@@ -171,7 +184,7 @@ class QueryThreads:
 
 
 def _abandon(job: Job) -> None:
-    """Give back what a step has made that nobody waits for."""
+    """Release the snapshots of a step whose caller has gone."""
     if job.close is not None:
         job.close()
 
@@ -179,21 +192,21 @@ def _abandon(job: Job) -> None:
 async def threaded(
     threads: QueryThreads, pieces: Iterator[bytes], close: Callable[[], None], job: Job | None = None
 ) -> AsyncIterator[bytes]:
-    """Pieces that a thread makes, a bounded amount at a time. It makes the next while the event loop sends one."""
+    """Yield pieces that a thread produces, in bounded amounts. It produces the next while the event loop sends one."""
     ahead = asyncio.ensure_future(threads.run(lambda: gather(pieces), job))
     try:
         while True:
             joined, ended = await ahead
             if not ended:
                 ahead = asyncio.ensure_future(threads.run(lambda: gather(pieces), job))
-                await asyncio.sleep(0)  # so it begins
+                await asyncio.sleep(0)  # Let that task start before this piece is sent.
             if joined:
                 yield joined
             if ended:
                 return
     finally:
         if not ahead.cancel() and not ahead.cancelled():
-            ahead.exception()  # nobody is left to be told
+            ahead.exception()  # Retrieve any error, so that asyncio does not log it. Nobody is waiting for it.
         close()
 
 

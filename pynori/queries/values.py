@@ -28,10 +28,11 @@ _OFFSET: Final = re.compile(
 
 
 class Values(msgspec.Struct, frozen=True):
-    """What the values of one query are resolved with.
+    """Resolves the values of one query.
 
-    now: the moment of the query. compare_exchange: gives the value under a key as clients read it, an object with
-    "Key", "Index" and "Value"; None when there is none. written, exact_numbers: as in QueryRequest.
+    now: the time of the query.
+    compare_exchange: returns the value with a key as clients read it, with "Key", "Index" and "Value", or None.
+    written, exact_numbers: as in QueryRequest.
     """
 
     parameters: Mapping[str, Any]
@@ -120,7 +121,7 @@ class Values(msgspec.Struct, frozen=True):
         return None if stored is None else stored["Value"].get("Object")
 
 
-# What answers each function that gives a value.
+# The method that evaluates each function which gives a value.
 FUNCTIONS: Final[dict[str, Callable[[Values, Call], Any]]] = {
     "now": Values._now,
     "today": Values._today,

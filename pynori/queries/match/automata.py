@@ -1,8 +1,13 @@
-"""Compiles plain regular expressions to position automata (Glushkov's), which native plans run over terms.
+"""Compiles simple regular expressions to automata, which the engine's native plans run over the terms of an index.
 
-Plain are literals of ASCII, `.`, classes, groups, alternatives, quantifiers, and `^` and `$` at the ends of an
-outermost alternative. They mean what they mean in JavaScript, whose engine gets all others (patterns.py) and words the
-errors. A set of symbols or of positions is a number with one bit for each. `plans/patterns.pyx` has the format.
+Supported are ASCII literals, `.`, classes, groups, alternatives, quantifiers, and `^` and `$` at the ends of an
+outermost alternative. They mean what they do in JavaScript. Any other pattern raises NotNative, and is left to the
+JavaScript engine (patterns.py), which also reports syntax errors.
+
+The result is a Glushkov automaton. It has one state (*position*) for each character or class in the pattern, and
+records which positions may follow which. A *symbol* is an ASCII character or one of five special values, such as the
+end of the term. A set of symbols or of positions is an integer with one bit for each. `plans/patterns.pyx` has the
+format.
 """
 
 from __future__ import annotations
@@ -24,6 +29,7 @@ ANY: Final = BEGIN - 1
 
 
 def _span(first: str, last: str) -> int:
+    """Return the set of the characters from `first` to `last`."""
     return (2 << ord(last)) - (1 << ord(first))
 
 
@@ -39,7 +45,7 @@ _TIMES: Final = {"*": (0, None), "+": (1, None), "?": (0, 1)}
 
 
 class Part(NamedTuple):
-    """A part of an expression: the positions at which it begins and ends."""
+    """A subexpression: the sets of positions at which it can begin and end, and whether it matches an empty string."""
 
     first: int = 0
     last: int = 0
@@ -48,7 +54,7 @@ class Part(NamedTuple):
 
 @lru_cache(RQL_CACHED_QUERIES)
 def automaton_of(ignores_case: bool, pattern: object) -> bytes:
-    """Raises NotNative for what is not a plain expression."""
+    """Compile a pattern to the engine's format. Raises NotNative if it is not supported."""
     if not (isinstance(pattern, str) and len(pattern) <= SIZE_MAX and pattern.isascii() and pattern.isprintable()):
         raise NotNative("no short string of ASCII")
     return _Compiler(pattern.removeprefix("(?i)"), ignores_case or pattern.startswith("(?i)")).compile()
@@ -66,13 +72,13 @@ def _bits(number: int) -> Iterator[int]:
 
 
 class _Compiler:
-    """A recursive descent."""
+    """A recursive descent parser that builds the automaton as it reads the pattern."""
 
     def __init__(self, pattern: str, ignores_case: bool) -> None:
         self._text, self._ignores_case = pattern, ignores_case
         self._at = 0
         self._following = [0] * POSITIONS_MAX
-        self._symbols: list[int] = []  # that each position takes
+        self._symbols: list[int] = []  # The set of symbols that each position accepts.
 
     def compile(self) -> bytes:
         whole = self._alternatives(True)
@@ -101,6 +107,7 @@ class _Compiler:
         return Part(bit := 1 << len(self._symbols) - 1, bit, False)
 
     def _joined(self, left: Part, right: Part) -> Part:
+        """Concatenate two parts, by letting each first position of `right` follow each last position of `left`."""
         for position in _bits(left.last):
             self._following[position] |= right.first
         first, last = left.first | right.first * left.may_be_empty, right.last | left.last * right.may_be_empty
@@ -119,7 +126,9 @@ class _Compiler:
                 return whole
 
     def _repeated(self) -> Part:
-        """An atom with its quantifier. Each copy reads the atom again, for positions of its own."""
+        """Parse an atom with its quantifier. The atom is parsed again for each repetition, which needs its own
+        positions.
+        """
         start, copy = self._at, self._atom()
         if (found := _QUANTIFIER.match(self._text, self._at)) is None:
             return copy
@@ -161,7 +170,7 @@ class _Compiler:
         return ANY & ~self._folded(symbols) if is_negated else self._folded(symbols)
 
     def _letter(self) -> int:
-        """One character, or the class of an escape."""
+        """Parse one character or escape, and return its set of symbols."""
         if not self._takes("\\"):
             return 1 << ord(self._take())
         name = self._take()
@@ -171,4 +180,5 @@ class _Compiler:
         return 1 << ord(name)
 
     def _folded(self, symbols: int) -> int:
+        """Add the other case of each letter to a set of symbols, if the pattern is case-insensitive."""
         return symbols | (symbols & _UPPER) << 32 | (symbols & _LOWER) >> 32 if self._ignores_case else symbols

@@ -1,7 +1,7 @@
-"""The matches of a query as a `filter` reads them: in order, and some at a time.
+"""Supplies the matches of a query to its `filter` clause, in order and in batches. They are the filter's *candidates*.
 
 The engine tests the entries of an index and the documents of a collection where they are stored, so that only a match
-that passes gets a row. The others are only counted.
+that passes becomes a Python object (a `Row`). The others are only counted.
 """
 
 from __future__ import annotations

@@ -1,10 +1,11 @@
 """Compares numbers that have more digits than an index keeps: integers beyond 64 bits, and long decimals.
 
-The index holds such a number as the nearest double. It decides for all entries but those within one step of that
-double. Their documents are read, and the digits at the field's path decide. An entry whose document has no such number
-there, as in a computed field, keeps the verdict of the index.
+The index holds such a *long number* as the nearest double. Its verdict is right for all entries except those within one
+step of that double. For these, the documents are read, and the exact digits at the field's path are compared. If a
+document has no such number there, as with a computed field, the index's verdict stands.
 
-Within `verbatim()` the documents likewise decide whether a timestamp or a duration is spelt as in the condition.
+An index also treats different spellings of a timestamp or a duration as equal. Within `verbatim()`, the documents are
+likewise read to check that the spelling is that of the condition.
 """
 
 from __future__ import annotations
@@ -32,12 +33,12 @@ Terms = Comparison | Between | In
 OPERATORS: Final[dict[str, Callable[[Any, Any], bool]]] = {
     "=": operator.eq, "!=": operator.eq, "<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge,
 }  # fmt: skip
-_FLOAT_DIGITS: Final = 17  # with so many a client may have written a double
+_FLOAT_DIGITS: Final = 17  # A literal with up to this many digits may just be a printed double.
 _decode = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
 def written_number(node: Expression) -> int | Decimal | None:
-    """The number of a literal that has too many digits for the float as which the parser reads it."""
+    """Return the exact value of a literal whose digits do not fit the float that the parser made, or else None."""
     if not isinstance(node, Literal) or not node.digits:
         return None
     if node.digits.lstrip("-").isdecimal():
@@ -47,7 +48,7 @@ def written_number(node: Expression) -> int | Decimal | None:
 
 
 def long_numbers(node: Terms, values: Values) -> list[Decimal]:
-    """Those among the values of a condition. A string is a number only where it is tested for equality."""
+    """Return the long numbers among a condition's values. A string counts as one only in a test for equality."""
     takes_strings = isinstance(node, In) or (isinstance(node, Comparison) and node.operator in ("=", "!="))
     given = (each for each in _operands(node, values) if takes_strings or not isinstance(each, str))
     return [each for each in map(long_number, given) if each is not None and math.isfinite(each)]
@@ -64,6 +65,7 @@ def _operands(node: Terms, values: Values) -> list[Any]:
 
 
 def _with_digits(node: Expression, scalars: list[Any], values: Values) -> list[Any]:
+    """Return an operand's values, with rounded numbers replaced by the exact ones that the client wrote."""
     if values.exact_numbers and isinstance(node, Parameter) and node.name in values.written:
         written = _flat(_decode(values.written[node.name]))
         return [each if isinstance(each, Decimal) else other for each, other in zip(written, scalars, strict=True)]
@@ -81,7 +83,10 @@ class Digits:
     def corrected(
         self, found: Matches, node: Terms, numbers: Sequence[Decimal], field: int, path: Path, within: Matches | None
     ) -> Matches:
-        """The entries of `within` that fulfil a condition. found: as the index has it. numbers: its long ones."""
+        """Return the entries of `within` that fulfil a condition when exact digits are compared.
+
+        `found` is the index's result for the condition, and `numbers` are the condition's long numbers.
+        """
         steps = [(math.nextafter(float(each), -math.inf), math.nextafter(float(each), math.inf)) for each in numbers]
         near = Matches.union_all([self._snapshot.range(field, *ends, within=within) for ends in steps])
         holds = _test_of(node, _operands(node, self._values))
@@ -94,7 +99,7 @@ class Digits:
         return found.minus(Matches.of(decided[False])).union(Matches.of(decided[True]))
 
     def verbatim(self, found: Matches, node: Terms, path: Path) -> Matches:
-        """Of the entries that the index takes for equal to a value, those whose documents have that very value."""
+        """Remove from `found` the entries whose documents spell the value differently from the condition."""
         wanted = _operands(node, self._values)
         others = [
             entry
@@ -112,7 +117,7 @@ class Digits:
 
 
 def _test_of(node: Terms, operands: list[Any]) -> Callable[[list[Any]], bool]:
-    """What tells whether the values of an entry fulfil the condition."""
+    """Return a function that tests the exact values of one entry against the condition."""
     exact = [long_number(each) or (Decimal(repr(each)) if isinstance(each, float) else each) for each in operands]
     if isinstance(node, Between):
         low, high = (each if _is_number(each) else end for each, end in zip(exact, (-math.inf, math.inf), strict=True))

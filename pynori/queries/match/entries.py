@@ -1,4 +1,8 @@
-"""Types for the entries of an index: sets, orders, and numbers beside them."""
+"""Types and helpers for the entries that a query has matched in an index.
+
+`Matches` is a set of entries, sorted by their ids, and `Ordered` is a list of entries in the query's order. A *column*
+holds one number for each entry of either, such as its score.
+"""
 
 from __future__ import annotations
 

@@ -31,10 +31,12 @@ if TYPE_CHECKING:
 
     from pynori.queries.match.rows import Row
 
-LOADED: Final = "load "  # before its alias, the name of the parameter that has a loaded document
+LOADED: Final = "load "  # Followed by an alias, the name of the parameter that holds a loaded document.
 
 
 class _LoweringWithGivenLoads(Lowering):
+    """Compiles a filter so that it takes its loaded documents as parameters, instead of loading them."""
+
     def _loaded(self, load: Load) -> tree.Expression:
         return tree.Member(tree.Variable(tree.PARAMETERS), LOADED + load.alias)
 
@@ -86,7 +88,7 @@ class CompiledFilter:
             value = values.of(parameter)
             if isinstance(value, list):
                 has_arrays = True
-                if len(value) == 1:  # it stands for its item, wherever one value is compared
+                if len(value) == 1:  # An array of one item stands for that item.
                     value = value[0]
             parameters[parameter.name] = value
         if has_arrays:
@@ -116,7 +118,7 @@ class Condition:
     def with_batches(
         self, open_batches: Callable[[DocumentSnapshot], Callable[[bytes], bytes]], inner: Sequence[Condition]
     ) -> DocumentFilter:
-        """As `with_script`, for a script that is not simple."""
+        """Do the same as `with_script`, for a script that needs the JavaScript engine and so runs in batches."""
         compiled = self._compiled
         inner_filters = tuple(condition.native for condition in inner)
         return DocumentFilter(

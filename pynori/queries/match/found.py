@@ -1,4 +1,4 @@
-"""What matching hands to the rest of a query."""
+"""`Found`, the result of matching, from which `results/` builds the response."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ if TYPE_CHECKING:
 
 
 class Found:
-    """What matching found: the number of all results, and the rows of the page.
+    """The number of all matches, and the rows of the requested page.
 
-    entries: those of the rows, when an index has them and nothing but their documents matters. scan: what the rows
-    are made of, when they are all its documents; it is read in their place. candidates: returns the same matches for a
-    filter, if the engine can test them without their rows.
+    The other attributes allow faster ways to read the same matches, and are None where those do not apply.
+
+    entries: the index snapshot and the page's entries, if the results need nothing but their documents.
+    scan: a scan of exactly the page's documents. Read either this or `rows`, which consumes it.
+    candidates: returns the matches in a form that a `filter` can test without creating rows.
     """
 
     __slots__ = ("candidates", "entries", "rows", "scan", "total")

@@ -1,11 +1,13 @@
-"""Conditions about words over one snapshot of an index, and the scores of entries.
+"""Matches full-text conditions on one snapshot of an index, and computes the scores of the matches.
 
-`search` cuts its text at blanks, and the field's analyzer cuts each piece into tokens. Several tokens of one piece are
-a phrase, as is a text in quotes; `*`, and `?` before the end, make a pattern. `lucene` takes Lucene's syntax
-(lucene.py). `fuzzy` finds words with a few letters changed, `proximity` words near each other.
+`search` splits its text at blanks into *pieces*, and the field's analyzer splits each piece into *tokens*. Several
+tokens of one piece form a phrase, as does a text in quotes. A piece with `*`, or with a `?` before its end, is a
+wildcard pattern. `lucene` takes Lucene's syntax (lucene.py). `fuzzy` finds words with a few letters changed, and
+`proximity` finds words near each other.
 
-Each match notes its weight for the score. Tokens of text fields count by BM25. Any other match counts by a constant,
-which is higher the fewer entries it finds. What a `not` excludes does not count.
+While a condition is matched, it records its weight, and `scores` later adds these up for each entry. Tokens of
+full-text fields are scored by BM25. Any other match adds a constant, which is higher the fewer entries it finds.
+Conditions under `not` add nothing.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ _NUMBER: Final = re.compile(r"[-+]?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?$")
 
 
 class FullText:
-    """The conditions about words of one query."""
+    """Matches the full-text conditions of one query, and collects what is needed to score its matches."""
 
     def __init__(
         self,
@@ -88,11 +90,14 @@ class FullText:
             self._factor = before
 
     def refused(self) -> AbstractContextManager[None]:
-        """Matches inside this context do not count."""
+        """Return a context for negated conditions, whose matches do not count in the score."""
         return self.boosted(0.0)
 
     def weigh(self, match: Callable[[], Matches], factor: float) -> Matches:
-        """Match a condition so that its entries count `factor` times, whether or not it is about words."""
+        """Call `match` with its score multiplied by `factor`.
+
+        A condition that has no score of its own gets a constant.
+        """
         if factor == 0 and self._factor != 0:
             self._constants.append((NOTHING, 0.0, -1))  # results have a score, though nothing adds to it
         before = (
@@ -107,7 +112,7 @@ class FullText:
         return matches
 
     def add_likeness(self, scores: dict[int, float]) -> None:
-        """Note what a search for vectors has found."""
+        """Record the similarity that a vector search has found for each entry, as a part of its score."""
         if self._factor != 0:
             self.likes.append({entry: score * self._factor for entry, score in scores.items()})
 
@@ -135,9 +140,9 @@ class FullText:
         return self._snapshot.range(field.number, low, high, within=within, **ends)
 
     def equal_value(self, field: IndexField, found: Matches) -> Matches:
-        """Entries that have a value in a field that is not cut into words; returns them.
+        """Record the entries that matched a value in a field that is not full-text, and return them.
 
-        A value tells nothing about how well entries fit, unless their map boosted them.
+        Such a match says nothing about relevance, so it is scored only if the index's map boosts the field.
         """
         if self._factor == 0 or self._names.boosts_of(field.number) is None:
             return found
@@ -167,7 +172,7 @@ class FullText:
         return piece_matches[-1] if every else Matches.union_all(piece_matches)
 
     def _search_parts(self, call: Call, exact: bool) -> tuple[IndexField | None, list[str], bool]:
-        """The field, the texts, and whether each piece must be there."""
+        """Return a search's field, its texts, and whether all pieces must match instead of any."""
         value = self._values.of(call.arguments[1])
         texts = [value_text(each) for each in (value if isinstance(value, list) else [value]) if each is not None]
         return self._names.find_of(call.arguments[0], search=True, exact=exact), texts, needs_every_word(call)
@@ -446,7 +451,7 @@ class FullText:
             known[token] = known.get(token, 0.0) + weight * self._factor
 
     def _add_constant(self, found: Matches, field: IndexField | None = None) -> Matches:
-        """Note entries that all score alike, apart from the boosts that they have in a field; returns them."""
+        """Give some entries a constant score, multiplied by their boosts in `field`, and return them."""
         if self._factor == 0:
             return found
         found_count, entry_count = self._counts_of(found)
@@ -463,7 +468,10 @@ class FullText:
         return self._snapshot.scores(number, list(tokens.items()), ids)
 
     def ranks_of(self, scores: Mapping[int, float], rank_max: int | None = None) -> dict[int, int]:
-        """Return the rank of each entry, from 1; equal scores share one. The scores are at most the best `rank_max`."""
+        """Return the rank of each entry by its score, from 1. Equal scores share a rank.
+
+        `rank_max` says that `scores` has only that many of the best entries. Only a shard's override needs it.
+        """
         ranks: dict[float, int] = {}
         for rank, score in enumerate(sorted(scores.values(), reverse=True), 1):
             ranks.setdefault(score, rank)
@@ -471,7 +479,7 @@ class FullText:
 
     @property
     def ranks(self) -> bool:
-        """Whether a match so far has a weight."""
+        """Whether any condition so far contributes to the score."""
         return bool(self._tokens or self._constants or self._likenesses or self.likes)
 
     def scores(self, ids: Ids) -> Column | None:
@@ -484,7 +492,7 @@ class FullText:
         return total
 
     def word_scores(self, ids: Ids) -> Column:
-        """The score of each entry without the likeness of vectors."""
+        """Return the score of each entry, without the similarity from vector searches."""
         total = filled(len(ids))
         for number, tokens in self._tokens.items():
             add_column(total, self._token_scores(number, tokens, ids), self._boosts(number, ids))
@@ -512,7 +520,7 @@ class FullText:
         return boosts
 
 
-# What answers each condition about words.
+# The method that matches each full-text function.
 CONDITIONS: Final[dict[str, Callable[[FullText, Call, Matches | None, bool], Matches]]] = {
     "search": FullText._search,
     "lucene": FullText._lucene,
@@ -549,7 +557,7 @@ def pieces_of(text: str) -> Iterator[tuple[str, bool]]:
 
 
 def plain_words(text: str, analyzer: Analyzer) -> Iterator[str]:
-    """What `FullText.searched` gets of a search that has only words, phrases and prefixes, without escapes."""
+    """Yield the words that `FullText.searched` would record for a search of unescaped words, phrases and prefixes."""
     for piece, quoted in pieces_of(text):
         yield from (term for term, _ in analyzer.terms(piece)) if quoted or not _is_pattern(piece) else (lower(piece),)
 

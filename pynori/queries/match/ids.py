@@ -1,4 +1,4 @@
-"""Conditions on `id()` over one snapshot of an index. Ids are compared as texts in lower case."""
+"""Matches conditions on `id()` in one snapshot of an index. Ids are compared as lower-case strings."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 
 def compared(snapshot: IndexSnapshot, operator: str, value: Scalar) -> Matches:
-    """Entries whose id stands to the value as the operator says."""
+    """Return the entries for which `id() <operator> value` holds."""
     if operator in ("=", "!="):
         found = among(snapshot, [value])
         return found if operator == "=" else snapshot.all().minus(found)
@@ -40,7 +40,7 @@ def among(snapshot: IndexSnapshot, values: Sequence[Scalar]) -> Matches:
 
 
 def chosen(snapshot: IndexSnapshot, choose: Callable[[list[str]], Sequence[bool]], within: Matches) -> Matches:
-    """Entries of `within` whose id a function chooses. It gets many ids at a time."""
+    """Return the entries of `within` whose ids `choose` accepts. It is called with many lower-case ids at a time."""
     parts = []
     for start in range(0, len(within), QUERY_PATTERN_TERMS_STEP):
         entries = within[start : start + QUERY_PATTERN_TERMS_STEP]

@@ -1,9 +1,8 @@
-"""Finds or makes the index for a query, waits for it and opens it.
+"""Finds or creates the index for a query, waits for it if necessary, and opens it.
 
-A query waits for an automatic index that has never been up to date, so that it sees everything written before it. Later
-queries take the index as it is, unless they ask to wait. Who waits is answered by the moment at which the waiting
-began: with all that was written until then the index is not stale, whatever came after. Who has waited in vain gets
-what is there.
+A query waits if it asks to, or if its automatic index has never been up to date. Otherwise it takes the index as it is,
+which may be stale. A waiting query needs only the writes that were made before the wait began. Once the index has
+those, it counts as not stale, whatever was written later. If the wait times out, the query gets what the index has.
 """
 
 from __future__ import annotations
@@ -27,21 +26,22 @@ if TYPE_CHECKING:
 
 
 class OpenIndex:
-    """An index that a query may read now. is_stale: it lacks writes that the query should see."""
+    """An index that a query may now read. It is stale if it lacks writes that the query should see."""
 
     __slots__ = ("_analyzers", "_cutoffs", "_first", "_index", "_is_stale")
 
     def __init__(self, index: Index, is_stale: bool, cutoffs: tuple[int, ...] = ()) -> None:
-        """cutoffs: what a successor of the index must have, as `Index.is_stale` takes it."""
+        """`cutoffs` are the arguments of `Index.is_stale`, for checking a successor if the index gets replaced."""
         self._first = index
-        self._index = index  # whose definition counts: the successor of a static index, once that is read
+        # The index whose definition applies. It becomes a static index's successor once that is read.
+        self._index = index
         self._is_stale = is_stale
         self._cutoffs = cutoffs
         self._analyzers: dict[str, tuple[object, Analyzer]] = {}  # by field, with the definition that has named each
 
     @property
     def etag(self) -> tuple[object, ...]:
-        """What results depend on, beside the commit."""
+        """The properties of the index that go into a result's etag, apart from its last commit."""
         return self._index.name, self._index.created, self._is_stale
 
     @property
@@ -55,7 +55,7 @@ class OpenIndex:
 
     @property
     def txn_id(self) -> int:
-        """Of its last commit."""
+        """The id of the index's last commit."""
         with self._index.read() as snapshot:
             return snapshot.txn_id
 
@@ -104,7 +104,7 @@ class OpenIndex:
         return self._index.latest.is_deleted
 
     def view(self, snapshot: IndexSnapshot | None = None) -> IndexView:
-        """Of a snapshot of it, which is opened unless it is given. From any thread."""
+        """Return an IndexView of the given snapshot, or of a newly opened one. Any thread may call this."""
         snapshot, is_stale = self._read() if snapshot is None else (snapshot, self._is_stale)
         index = self._index
         return IndexView(
@@ -150,10 +150,12 @@ class OpenIndex:
 
 
 async def open_index(indexes: Indexes, plan: Plan, wait_ms: int | None) -> OpenIndex:
-    """The index of a plan. An automatic one is made when there is none, and again if it is deleted during the wait.
+    """Return the index for a plan. An automatic one is created if needed, and again if it is deleted during the wait.
 
-    wait_ms: how long to wait at most until it has what is written now. Raises: IndexDoesNotExist; OperationFailed for
-    an index that has failed, or whose embedding model fails until the wait is over.
+    `wait_ms` is how long to wait at most for the index to catch up with the present.
+
+    Raises: IndexDoesNotExist; OperationFailed if the index has failed, or if its embedding model keeps failing until
+    the wait is over.
     """
     while True:
         opened = await _find_and_wait(indexes, plan, wait_ms)

@@ -1,4 +1,8 @@
-"""Reads one index for one query: matches, orders, scores and counts."""
+"""Runs one query against one index: finds the matches, orders and scores them, and turns a page of them into rows.
+
+`IndexedQuery` first tries a native plan of the engine (`native.py`). If that declines, it uses the general
+implementation in Python: `matcher.py` for the condition and `order.py` for the order.
+"""
 
 from __future__ import annotations
 
@@ -59,9 +63,13 @@ class IndexedQuery:
         sort: Sort = no_sorters,
         names: IndexNames | None = None,
     ) -> None:
-        """once: a document counts once, by its first entry. keeps: rows get the fields that the index stores.
+        """Prepare a query over a view of an index.
 
-        names: those of the view's snapshot, if the caller has them already.
+        find: runs a regular expression over strings.
+        once: a document with several matching entries counts only once, by its first entry.
+        keeps: rows get the fields that the index stores.
+        sort: runs a custom sorter.
+        names: the field names of the view's snapshot, if the caller already has them.
         """
         query = plan.query
         self.plan = plan
@@ -74,7 +82,7 @@ class IndexedQuery:
         self._sort = sort
         self.names = names or IndexNames(view.snapshot, query, auto=view.auto, declared=view.declared)
 
-    # What the long way works with; most queries need none of it.
+    # The parts of the general implementation. They are created on demand, since most queries need none of them.
 
     @cached_property
     def _patterns(self) -> RegularExpressions:
@@ -145,7 +153,11 @@ class IndexedQuery:
         return self.words.scores(ids) if ranked is None else ranked
 
     def _found_natively(self, page: Page) -> Found | None:
-        """As `found`, where a native plan takes the query. It neither counts its memory nor notes words."""
+        """Do the work of `found` with a native plan, or return None if none can.
+
+        A native plan does not count its memory or record words for highlighting, so queries that need either are
+        excluded.
+        """
         query, index, values = self.plan.query, self.view.snapshot, self.values
         if self._is_fanned_out or values.exact_numbers or memory.is_limited() or included(query, "highlight"):
             return None
@@ -174,12 +186,12 @@ class IndexedQuery:
         return self._once and not self.view.reduced and index.entry_count != index.document_count
 
     def distances(self, ids: Ids) -> Column | None:
-        """The distance of each entry from the place that the query orders by; None when it orders by none."""
+        """Return each entry's distance from the location that the query orders by, or None if it orders by none."""
         order = place_order(self.plan.query.order_by)
         return None if order is None else self._places().distances(order, ids)
 
     def load(self, id: str) -> dict[str, Any] | None:
-        """A document as values."""
+        """Return a document as Python values, or None if it is missing."""
         found = self.documents.get(id)
         document: dict[str, Any] | None = None if found is None else msgspec.json.decode(found.json)
         return document

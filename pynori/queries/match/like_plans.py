@@ -1,7 +1,8 @@
-"""Gives a native plan the telling words of a `moreLikeThis()`, for each request.
+"""Computes the search words of a `moreLikeThis()` for a native plan, once for each request.
 
-The words are chosen by more_like_this.py while the plan is bound, which may happen on the event loop without a
-deadline. So this takes only small sources in indexes of a moderate size, and raises NotNative for all others.
+more_like_this.py chooses the *telling* words, those most characteristic of the *source* document. Here that runs while
+the plan is bound to a request's parameters, which may happen on the event loop without a deadline. So this module takes
+only small sources in indexes of moderate size, and raises NotNative for all others.
 """
 
 from __future__ import annotations
@@ -27,8 +28,8 @@ if TYPE_CHECKING:
     from pynori.text.analyzers import Analyzer
 
 SOURCE_SIZE_BYTES_MAX: Final = 16_384  # of the JSON of the source, and of that of the stop words
-SOURCE_ENTRIES_MAX: Final = 16  # that the source has in the index
-INDEX_ENTRIES_MAX: Final = 200_000  # the entries of every word of the source are counted
+SOURCE_ENTRIES_MAX: Final = 16  # The most entries that the source may have in the index.
+INDEX_ENTRIES_MAX: Final = 200_000  # A limit, because the entries of every word of the source are counted.
 _UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # literals and parameters never read the present time
 
 ReadJson = Callable[[str], bytes | None]  # returns a document by its id

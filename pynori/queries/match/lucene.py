@@ -55,7 +55,7 @@ class Regex(msgspec.Struct, frozen=True):
 
 
 class Fuzzy(msgspec.Struct, frozen=True):
-    """Words that are like this one. similarity: a share from 0 to 1, or from 1 on the number of edits."""
+    """Words similar to this one. `similarity` is a fraction below 1, or else the maximum number of edits."""
 
     text: str
     similarity: float = FUZZY_DEFAULT
@@ -89,7 +89,7 @@ class Boosted(msgspec.Struct, frozen=True):
 
 
 class Clauses(msgspec.Struct, frozen=True):
-    """Conditions side by side. One of those that SHOULD match has to, when none MUST."""
+    """Several conditions, each with its Occur. If none is a MUST, at least one SHOULD has to match."""
 
     clauses: tuple[tuple[Occur, Node], ...]
 
@@ -177,7 +177,7 @@ class _Parser:
         return Clauses(tuple(clauses))
 
     def clause(self, depth: int) -> Node:
-        """One condition with the field before it and the boost behind it."""
+        """Parse one condition, with its optional `field:` before it and its boost after it."""
         start = self.here
         if self.accept("*:*"):
             return self.boosted(Everything())

@@ -1,8 +1,11 @@
-"""Matches the `where` of a query on one snapshot of an index: a tree of conditions becomes a set of entries.
+"""Matches the `where` of a query on one snapshot of an index, turning a tree of conditions into a set of entries.
 
-Sets are native and sorted by entry id. Of conditions joined by `and` the rarest goes first, and each later one looks
-only within what is left. So the cost follows the smallest set. fulltext.py answers conditions about words, places.py
-those about places, vectors.py those about vectors. This module knows fields and terms; ids.py knows ids.
+The sets belong to the engine, and are sorted by entry id. Of conditions joined by `and`, the one with the fewest
+estimated matches goes first, and each later one searches only `within` what is left. The cost thus depends on the
+smallest set.
+
+This module handles comparisons of fields. It delegates full-text conditions to fulltext.py, geospatial ones to
+places.py, vector searches to vectors.py, and conditions on ids to ids.py.
 """
 
 from __future__ import annotations
@@ -45,7 +48,7 @@ if TYPE_CHECKING:
 
     from pynori.queries.match.places import Places
 
-# Guesses of how many entries a condition leaves, as a share of all, where counting would cost as much as matching.
+# The share of all entries that a condition is guessed to match, where counting would cost as much as matching.
 SHARE_OF_OTHERS = 0.5
 ESTIMATE_LIMIT = 4_096  # entries that are counted to compare two conditions; beyond that both are "many"
 
@@ -60,7 +63,7 @@ class Matcher:
         self, snapshot: IndexSnapshot, names: IndexNames, values: Values, words: FullText,
         places: Callable[[], Places], patterns: RegularExpressions, vectors: Vectors, digits: Digits | None = None,
     ) -> None:  # fmt: skip
-        """digits: None where entries stand for no documents."""
+        """`digits` checks long numbers against the documents. It is None if the entries are not documents."""
         self._digits = digits
         self._is_verbatim = False  # within verbatim()
         self._snapshot = snapshot
@@ -78,7 +81,7 @@ class Matcher:
         return found
 
     def match(self, node: Expression, within: Matches | None, exact: bool) -> Matches:
-        """Entries of `within` (None: of all) that fulfil the condition. exact: letters' case matters."""
+        """Return the entries of `within` (None: of all) that fulfil a condition. `exact` makes it case-sensitive."""
         if isinstance(node, Comparison | Between | In):
             return self._terms(node, within, exact)
         if isinstance(node, And):
@@ -123,7 +126,10 @@ class Matcher:
         return remaining
 
     def _and_vectors(self, node: And, within: Matches | None, exact: bool) -> Matches:
-        """Each search for vectors looks among all that the other conditions leave."""
+        """Match an `and` with vector searches.
+
+        These run last, to find the nearest among what the others have matched.
+        """
         others = tuple(each for each in node.operands if not searches_vectors(each))
         searches = filter(searches_vectors, node.operands)
         left = self._and(And(others), within, exact) if others else within
@@ -132,7 +138,7 @@ class Matcher:
     def _rarest_first(self, nodes: Sequence[Expression], exact: bool) -> Sequence[Expression]:
         if len(nodes) < 2:
             return nodes
-        # Equalities tell their number at once; no range needs to be counted beyond the least of those.
+        # Estimate equalities first, which is cheap. A range then need not be counted beyond the smallest of those.
         limit = ESTIMATE_LIMIT
         costs = []
         for node in sorted(nodes, key=_is_range):
@@ -310,7 +316,7 @@ class Matcher:
             found = self._words.prefix_text(field, part, within)
         else:
             found = self._snapshot.prefix(field.number, part, within=within)
-        # When nothing begins with a part of a long text, nothing begins with all of it.
+        # A text that is too long is an error only if its beginning matches. Otherwise the result is certainly empty.
         if len(found):
             checked_part(text, "the string of startsWith()")
         return found
@@ -335,7 +341,7 @@ class Matcher:
         return self._values.text(call.arguments[1], f"the string of {call.name}()")
 
     def _intersect(self, call: Call, within: Matches | None, exact: bool) -> Matches:
-        """Entries of the documents that fulfil each condition by one of their entries."""
+        """Match `intersect()`: documents for which each condition holds in some entry, not necessarily the same one."""
         snapshot = self._snapshot
         if snapshot.entry_count == snapshot.document_count:
             return self._and(And(call.arguments), within, exact)
@@ -347,7 +353,7 @@ class Matcher:
         return snapshot.documents_in(sorted(documents or ())).intersect(Matches.union_all(found))
 
 
-# What answers each condition that is not about words (fulltext.py) or places (places.py).
+# The method that matches each function, except for full-text (fulltext.py) and geospatial ones (places.py).
 CONDITIONS: Final[dict[str, Callable[[Matcher, Call, Matches | None, bool], Matches]]] = {
     "exact": Matcher._exact,
     "verbatim": Matcher._verbatim,
@@ -374,7 +380,7 @@ def _within(found: Matches, within: Matches | None) -> Matches:
 
 
 def bounds_of(node: Between, values: Values) -> tuple[Scalar, Scalar] | None:
-    """The ends of a `between`, of which an open one is None; None when no value can lie between them."""
+    """Return the bounds of a `between`, with None for an open end. Return None if no value can be between them."""
     low, high = values.scalar(node.low), values.scalar(node.high)
     if low is None or high is None:
         return None

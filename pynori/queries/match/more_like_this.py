@@ -1,11 +1,11 @@
-"""moreLikeThis: finds entries that share the telling words of a document, or of JSON.
+"""Implements `moreLikeThis`, which finds entries that are similar to a *source*: a stored document or given JSON.
 
-A word is telling when it is frequent in the source and rare in the index. The most telling words become a search, and
-one of them is enough for an entry to match. Entries with more and rarer words come first. The source itself never
-matches.
+A word is *telling* if it is frequent in the source and rare in the index. The most telling words become a search, in
+which one of them is enough for a match. Entries with more and rarer words come first. The source itself never matches.
 
-`likeness_of` reads the call. `LikeSource` holds the texts of the document or the JSON, `telling_words` picks the words,
-`Likeness` matches and scores. A property counts for the field that has its name or the name of its path, in any case.
+`likeness_of` reads the call. `LikeSource` holds the source's strings, `telling_words` picks the words, and `Likeness`
+matches and scores. A property of the source belongs to the index field that has its name or its path, compared
+case-insensitively.
 """
 
 from __future__ import annotations
@@ -43,9 +43,11 @@ Tokens = Callable[["IndexField", str], list[str]]
 
 @dataclass(frozen=True, slots=True)
 class LikeOptions:
-    """Which words count.
+    """The options of `moreLikeThis()`, which decide which words are used.
 
-    word_length_max: 0 for any. document_share_max: in percent; None: no limit. fields: all when empty.
+    word_length_max: 0 means no limit.
+    document_share_max: words in more than this percentage of the documents are ignored. None means no limit.
+    fields: the fields whose words are used. If it is empty, all are.
     """
 
     term_frequency_min: int = 1
@@ -101,7 +103,7 @@ def stop_words_of(document: Mapping[str, Any] | None, id: str) -> frozenset[str]
 
 
 class LikeSource:
-    """The texts of the source, by the folded names of their properties and of their paths."""
+    """The strings of the source, by the names and paths of their properties, without case and underscores."""
 
     __slots__ = ("_texts", "entries")
 
@@ -155,7 +157,7 @@ def telling_words(
     stop_words: frozenset[str],
     tokens: Tokens,
 ) -> list[Word]:
-    """The telling words, the best first. tokens: cuts a text as a field does."""
+    """Return the telling words, the best first. `tokens` splits a string as a field's analyzer does."""
     rated = word_rater(snapshot.document_count, options)
     for field in fields:
         frequencies = frequencies_of(snapshot, field, source, options, tokens)
@@ -293,9 +295,10 @@ def likeness_of(
     load: Callable[[str], dict[str, Any] | None],
     tokens: Tokens,
 ) -> Likeness:
-    """`moreLikeThis(condition, $options)`, `moreLikeThis($json, $options)`. Raises InvalidQuery.
+    """Build the search for `moreLikeThis(condition, $options)` or `moreLikeThis($json, $options)`.
 
-    match: the entries that fulfil a condition. load: a document by its id. tokens: how a field cuts a text.
+    `match` returns the entries that fulfil a condition, `load` returns a document by its id, and `tokens` splits a
+    string as a field's analyzer does. Raises InvalidQuery.
     """
     source, options, stop_words = read_call(call, values, snapshot, match, load)
     words = telling_words(snapshot, wanted_fields(snapshot, options), source, options, stop_words, tokens)

@@ -1,8 +1,8 @@
-"""Finds the field of an index that a path of a query means.
+"""Resolves a path in a query to a field of the index.
 
-An automatic index names its fields by their paths, with the way it keeps their texts around them: `Name`,
-`exact(Name)`, `search(Name)`. A defined index names them as its maps do. A path finds the field of its own text, or of
-its parts joined by `_`, as the clients' index builders join them. A field that no entry has matches nothing.
+An automatic index names its fields by their paths, wrapped in the way their strings are indexed: `Name`, `exact(Name)`,
+`search(Name)`. A static index uses the names that its maps give. There, the path `a.b` finds the field `a.b` or `a_b`,
+which is how the clients' index builders name it. A field that no entry has resolves to None, and matches nothing.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 
 class IndexNames:
-    """The fields of one snapshot of an index. Names match in any case.
+    """The fields of one snapshot of an index. Names are case-insensitive.
 
-    declared: the fields that the definition names; None: any, since its fields are dynamic.
+    `declared` has the fields that the definition names, or is None if the index can have any field.
     """
 
     def __init__(
@@ -33,7 +33,7 @@ class IndexNames:
         self.alias = query.source.alias
         self._auto = auto
         self._fields = {field.name: field for field in snapshot.fields()}
-        self._lowered: dict[str, IndexField] | None = None  # by their names in lower case, once one is asked for so
+        self._lowered: dict[str, IndexField] | None = None  # By lower-case name. Built on first use.
         self._boosts: dict[int, IndexField | None] = {}  # what `boosts_of` has found
         self._declared = declared
 
@@ -42,7 +42,7 @@ class IndexNames:
         return name in self._fields
 
     def number(self, name: str) -> int:
-        """Of the field of exactly this name. Raises KeyError."""
+        """Return the number of the field with exactly this name. Raises KeyError."""
         return self._fields[name].number
 
     def boosts_of(self, number: int) -> IndexField | None:

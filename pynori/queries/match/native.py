@@ -1,9 +1,12 @@
-"""Compiles the conditions and the order of a query to a native plan (`pynori_core.plans`), with slots for its values.
+"""Compiles the condition and the order of a query to a *native plan*, which the engine runs without Python.
 
-A plan takes any tree of `and`, `or`, `not` and `boost` over values, ranges, lists, prefixes, suffixes, ids, `exists`,
-`regex`, `search`, `fuzzy`, `proximity`, `lucene` and circles. It also takes one search for vectors, or one
-`moreLikeThis`, among the matches of such a tree. For any other query, matcher.py answers the conditions and order.py
-the order. Both give the same.
+A condition becomes nested tuples, in the format of `pynori_core.plans`. Each value is a *slot*: the name of a
+parameter, or a literal in a tuple. The plan can thus be reused with other parameters.
+
+A plan supports any tree of `and`, `or`, `not` and `boost` over values, ranges, lists, prefixes, suffixes, ids,
+`exists`, `regex`, `search`, `fuzzy`, `proximity`, `lucene` and circles. It also supports one vector search or one
+`moreLikeThis` among the matches of such a tree. Any other query is declined, and handled by matcher.py and order.py.
+Both ways must give the same results and scores.
 """
 
 from __future__ import annotations
@@ -57,8 +60,8 @@ if TYPE_CHECKING:
     from pynori.text.analyzers import Analyzer
 
 
-# What compiling and running a plan raise beyond the plain case. The general path words the errors among them. Any other
-# exception is a bug, which must fail the query instead of only making it slower.
+# The exceptions that mean "use the general path", which then reports any real error. Any other exception is a bug,
+# which must fail the query instead of only making it slower.
 DECLINED: Final = (NotNative, PynoriError)
 # The parameter with the seed for a `random()` that names none. No query can spell this name.
 SEED_PARAMETER: Final = "seed of random()"
@@ -66,11 +69,13 @@ _WORD_CONDITIONS: Final = ("search", "fuzzy", "proximity", "lucene")
 
 
 def require(condition: object) -> None:
+    """Decline the query, by raising NotNative, unless the condition is true."""
     if not condition:
         raise NotNative
 
 
 def slot_of(value: Expression | None) -> Slot:
+    """Return the slot for a value: a parameter's name, a literal in a tuple, or None. Decline anything else."""
     if isinstance(value, Parameter):
         return value.name
     if isinstance(value, Literal) and written_number(value) is None:
@@ -80,7 +85,7 @@ def slot_of(value: Expression | None) -> Slot:
 
 
 class Compiler:
-    """Of one query, for the fields that an index has in one snapshot. Everything raises one of DECLINED."""
+    """Compiles one query for the fields of one index snapshot. All its methods decline by raising one of DECLINED."""
 
     def __init__(
         self,
@@ -90,9 +95,10 @@ class Compiler:
         vector_defaults: Callable[[], tuple[float, int]] | None = None,
         read_json: ReadJson | None = None,
     ) -> None:
-        """`vector_defaults` returns those of the index at present. Without it, those of the view hold for good.
+        """Compile the query's condition.
 
-        `read_json` returns a document. Without it, `moreLikeThis` is declined.
+        `vector_defaults` returns the index's current defaults for vector searches. Without it, the view's are always
+        used. `read_json` returns a document by its id. Without it, `moreLikeThis` is declined.
         """
         self._read_json = read_json
         view_defaults = view.vector_defaults
@@ -110,7 +116,7 @@ class Compiler:
         return self._names
 
     def plan(self, snapshot: IndexSnapshot) -> Plan:
-        """The plan for one commit, since the keys of an order depend on the kinds of values that a field has."""
+        """Return the plan for one commit of the index. Its sort keys depend on the kinds of values in each field."""
         orders = self._orders
         if not orders or (is_call(orders[0].expression, "score") and not orders[0].descending):
             keys = keys_of(orders[1:], self._names, snapshot)
@@ -126,7 +132,7 @@ class Compiler:
         return Plan(self._condition, _written_as, self._values_first, keys)
 
     def searched(self, values: Values) -> dict[str, list[str]]:
-        """As in FullText, for values that a plan has taken."""
+        """Return the searched words by field, as `FullText.searched` has them, for highlighting."""
         found: dict[str, list[str]] = {}
         for name, analyzer, text in self._searches:
             found.setdefault(name, []).extend(plain_words(values.text(text, "a search"), analyzer))
@@ -148,7 +154,7 @@ class Compiler:
         return tuple(searches)
 
     def unordered(self, condition: Expression) -> Plan:
-        """The plan of another condition."""
+        """Return a plan that matches another condition on the same index, in no particular order."""
         return Plan(self._of(condition, False), _written_as)
 
     def _of_where(self, where: Expression) -> Condition:
@@ -243,7 +249,8 @@ class Compiler:
         if call.name == "boost":
             inner, factor = call.arguments
             is_scored = self._is_scored(inner, exact)
-            require(not is_scored or self._is_term(inner, exact))  # else it depends on the values what gets a score
+            # Otherwise, which parts get a score would depend on the values.
+            require(not is_scored or self._is_term(inner, exact))
             return "boost", self._of(inner, exact), slot_of(factor), not is_scored
         if call.name in ("spatial.within", "spatial.intersects") and is_call(call.arguments[1], "spatial.circle"):
             radius, latitude, longitude, *units = call.arguments[1].arguments
@@ -298,7 +305,7 @@ class Compiler:
         return field
 
     def _plain(self, path: Expression, exact: bool) -> int:
-        """The number of a field that is neither cut into words nor boosted."""
+        """Return the number of a field that is neither full-text nor boosted, and decline any other."""
         field = self._field(path, exact)
         require(not field.text and not self._names.has(field.name + BOOST))
         return field.number
@@ -306,7 +313,10 @@ class Compiler:
     def _points(
         self, path: Expression, latitude: Expression, longitude: Expression
     ) -> tuple[int, Point, SpatialOptions]:
-        """Of a geospatial field that has only points on the sphere: its cells, a point beside them, its options."""
+        """Describe a geospatial field that holds only points on the globe, and decline any other.
+
+        Return the number of its field of cells, the query's point with the fields of the coordinates, and the options.
+        """
         from pynori.spatial import SHAPE, X, Y
         from pynori.spatial.shapes import WORLD
 
@@ -328,10 +338,10 @@ class Compiler:
     # ---- scores
 
     def _in_scoring_order(self, where: Expression) -> tuple[Expression, int]:
-        """The condition with its parts in the order in which matcher.py adds to scores, and `values_first` of a Plan.
+        """Reorder a condition's parts as matcher.py would score them. Also return the `values_first` of a Plan.
 
-        There a search adds its words when it is matched. A prefix, or a boosted condition without words, counts by
-        what the conditions before it have left.
+        The order affects the scores. matcher.py adds a search's words only when it gets to match it, and scores a
+        prefix, or a boosted condition without words, by how many entries the earlier conditions have left.
         """
         parts = where.operands if isinstance(where, And) else (where,)
         scored = [each for each in parts if self._is_scored(each, False)]
@@ -362,11 +372,11 @@ class Compiler:
         return isinstance(node, Call) and node.name in _WORD_CONDITIONS
 
     def _is_term(self, node: Expression, exact: bool) -> bool:
-        """Whether it is one condition that counts for the score."""
+        """Return whether a node is a single condition that contributes to the score."""
         return is_call(node, "boost") or self._is_words(node, exact)
 
     def _is_always_reached(self, node: Expression) -> bool:
-        """Whether no `and` can end before one of the parts that count."""
+        """Return whether every scored part is certain to be matched, because no `and` can end early before it."""
         return all(self._is_term(each, False) or not self._is_scored(each, False) for each in _alternatives(node))
 
 
@@ -375,12 +385,12 @@ def _finds_similar(node: Expression) -> bool:
 
 
 def _alternatives(node: Expression, kind: type = object) -> list[Expression]:
-    """What `or` joins, if it is of this kind."""
+    """Return the operands of nested `or`s, or the node itself, keeping only those of the type `kind`."""
     if isinstance(node, Or):
         return [each for operand in node.operands for each in _alternatives(operand, kind)]
     return [node] if isinstance(node, kind) else []
 
 
 def _written_as(value: Scalar) -> list[Scalar]:
-    require(long_number(value) is None)  # the documents decide about its digits
+    require(long_number(value) is None)  # Only the documents have the exact digits (digits.py).
     return written_as(value)

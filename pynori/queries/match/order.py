@@ -1,8 +1,11 @@
-"""Orders the matching entries by `order by`, and gives those of the page.
+"""Orders the matching entries by `order by`, and returns those of the requested page.
 
-The index itself orders by fields and ids. Scores, distances, chance and a user's sorter are in no term. With one of
-them, each key becomes a column of numbers beside the entries, and the columns are sorted together.
-Without `order by`, entries come by score if the query has one, else in the order in which they were made.
+The index can itself sort by fields and ids. It cannot sort by scores, distances, `random()` or a custom sorter. If the
+query uses one of those, each key becomes a *column* with one number for each entry, and the entries are sorted by these
+columns.
+
+Without `order by`, entries are ordered by score if the query has one, and otherwise in the order in which they were
+added to the index.
 """
 
 from __future__ import annotations
@@ -42,7 +45,7 @@ if TYPE_CHECKING:
 
 # Takes the name of a registered sorter and values; gives the positions of the values in its order.
 Sort = Callable[[str, list[Any]], Sequence[int]]
-# Takes the name of a property of a field, and whether this index has it. Returns whether the index of any shard does.
+# Takes the name of a fact about a field, and whether it holds in this index. Returns whether it holds in any shard.
 Anywhere = Callable[[str, bool], bool]
 HAS_NUMBERS: Final = "has numbers"
 
@@ -81,7 +84,7 @@ class Orderer:
         self._sort = sort
 
     def page(self, matches: Matches | None, orders: Sequence[Order], skip: int, take: int) -> Ids:
-        """The entries from `skip` on, at most `take`, in order. None: of all entries."""
+        """Return at most `take` entries in order, after skipping `skip`. If `matches` is None, order all entries."""
         keys = keys_of(orders, self._names, self._snapshot, self._anywhere) if orders else None
         if keys:
             return self._snapshot.sort(matches, keys, skip=skip, limit=take)
@@ -115,7 +118,7 @@ class Orderer:
     def _score(self, call: Call, order: Order, matches: Matches) -> Column:
         scores = self._words.scores(matches)
         found = filled(len(matches)) if scores is None else scores
-        # The best comes first unless the opposite is said.
+        # The highest score comes first, unless the query says `desc`.
         return found if order.descending else _best_first(found)
 
     def _hybrid(self, call: Call, order: Order, matches: Matches) -> Column:
@@ -127,7 +130,7 @@ class Orderer:
 
     def _distance(self, call: Call, order: Order, matches: Matches) -> Column:
         distances = self._places().distances(call, matches)
-        # An entry without a place stands where null does.
+        # An entry without a location sorts like null.
         nulls = order.nulls or ("last" if order.descending else "first")
         scale_column(distances, -1 if order.descending else 1, -math.inf if nulls == "first" else math.inf)
         return distances
@@ -149,7 +152,7 @@ class Orderer:
         return ranks
 
     def _coded(self, matches: Matches, field: int | None, highest: bool) -> tuple[list[Scalar], Sequence[int]]:
-        """The different values of a field, and for each entry the position of its lowest or highest one among them."""
+        """Return a field's distinct values, and for each entry the position of its lowest or highest one."""
         codes = array("q", (0,)) * len(matches)
         if field is None:
             return [None], codes
@@ -174,7 +177,7 @@ class Orderer:
         return column
 
 
-# What answers each function of `order by` that is no field of a grouping.
+# The method that computes the column for each function of `order by`, except for those of a grouping.
 COLUMNS: Final[dict[str, Callable[[Orderer, Call, Order, Matches], Column]]] = {
     "random": Orderer._random,
     "score": Orderer._score,
@@ -186,6 +189,7 @@ COLUMNS: Final[dict[str, Callable[[Orderer, Call, Order, Matches], Column]]] = {
 
 
 def _best_first(scores: Column) -> Column:
+    """Negate scores in place, so that an ascending sort puts the highest first."""
     scale_column(scores, -1, -math.inf)
     return scores
 
@@ -232,12 +236,12 @@ def has_high_nulls(order: Order) -> bool:
 
 
 def _has_numbers(snapshot: IndexSnapshot, field: int) -> bool:
-    """Whether a field has numbers, spans of time or truths: their terms are not in the order of their texts."""
+    """Return whether a field has numbers, durations or booleans, whose terms do not sort like their strings."""
     return any(snapshot.count_estimate(field, *ends, limit=1) for ends in ((0, None), (None, 0), (False, True)))
 
 
 def _is_mixed(snapshot: IndexSnapshot, field: IndexField, anywhere: Anywhere) -> bool:
-    """Whether a field has numbers beside strings or booleans. Terms ascend by kind, so two of them tell."""
+    """Return whether a field has numbers as well as strings or booleans. Terms sort by kind, so few lookups tell."""
     above = snapshot.terms(field.number, after=math.inf, limit=1)
     has_others = bool(above or snapshot.count_estimate(field.number, False, True, limit=1))
     if not has_others and anywhere is only_here:

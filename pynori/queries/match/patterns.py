@@ -20,7 +20,7 @@ from pynori.queries.match import ids
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
 
-# Takes a pattern and texts; tells of each text whether the pattern is found in it.
+# Takes a pattern and strings, and returns for each string whether the pattern occurs in it.
 Finder = Callable[[str, Sequence[str]], Sequence[bool]]
 IGNORE_CASE: Final = "(?i)"
 

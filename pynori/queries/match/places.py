@@ -1,7 +1,9 @@
-"""Conditions about places over one snapshot of an index, and distances to order by.
+"""Matches geospatial conditions on one snapshot of an index, and computes distances to order by.
 
-The terms of a spatial field are cells (pynori.spatial.cells). Entries in cells inside the query's shape match. Entries
-in cells on its border are compared exactly: points natively by their coordinates, other shapes one by one.
+The terms of a geospatial field are the *cells* of a grid (pynori.spatial.cells). The query's shape is covered with
+cells too. Entries in cells that are completely inside the shape match. Entries in cells on its border are compared
+exactly: points by the engine, from their coordinates, and other shapes one by one in Python. A *place* is a point or a
+shape.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ RELATIONS: Final = {f"spatial.{each.value}": each for each in Relation}
 
 
 class Places:
-    """The conditions about places of one query. options: gives those of a field by its name."""
+    """The geospatial conditions of one query. `options` returns the options of a field by its name."""
 
     def __init__(
         self,
@@ -56,7 +58,10 @@ class Places:
         self._alias = alias
 
     def match(self, call: Call, within: Matches | None) -> Matches:
-        """Entries of `within` (None: of all) whose place relates to a shape. The error percentage changes nothing."""
+        """Return the entries of `within` (None: of all) whose location has the call's relation to a shape.
+
+        The optional third argument, an error percentage, is accepted and ignored, because matching is exact.
+        """
         if len(call.arguments) == 3:
             self._values.of(call.arguments[2])
         field = self._field(call.arguments[0])
@@ -97,9 +102,9 @@ class Places:
         return self._names.find_of(self._path(expression))
 
     def _path(self, expression: Expression) -> Expression:
-        """The path of a spatial field.
+        """Return the path of a geospatial field.
 
-        For a call over a document's paths it is the name of the field made for the call.
+        For a call such as `spatial.point(a, b)`, it is the automatic field's.
         """
         if isinstance(expression, Call):
             return Path((spatial_name(expression, self._alias),))
@@ -164,13 +169,13 @@ class _Field:
         return None if found is None else found.number
 
     def relating(self, relation: Relation, shape: Shape, within: Matches | None) -> Matches:
-        """Entries whose place relates to the shape as asked. Not for DISJOINT, which cells cannot tell."""
+        """Return the entries that have a relation to a shape. It cannot be DISJOINT, which cells do not show."""
         cover = query_cover(shape, self._options.bounds)
         inside = self._in_cells(cover.inside, within)
         border = Matches.union_all([self._in_cells(cover.border, within), self._around(cover, within)]).minus(inside)
         shaped = NOTHING if self._shapes is None else self._snapshot.exists(self._shapes, within=within)
         if relation is Relation.CONTAINS and as_point(shape) is None:
-            # Only a shape contains more than a place.
+            # Only an indexed shape can contain more than a point.
             return self._shapes_relating(inside.union(border).intersect(shaped), relation, shape)
         if relation is Relation.INTERSECTS:
             found, unsure = inside, border.intersect(shaped)
@@ -180,7 +185,7 @@ class _Field:
         return Matches.union_all([found, points, self._shapes_relating(unsure, relation, shape)])
 
     def _in_cells(self, names: Iterable[str], within: Matches | None) -> Matches:
-        """Entries with a cell within one of these."""
+        """Return the entries that have one of these cells, or a smaller cell within one."""
         joined = ranges(names)
         if within is None:
             return self._snapshot.ranges(self._cells, [(low, high + BEHIND) for low, high in joined])
@@ -190,7 +195,9 @@ class _Field:
         ])  # fmt: skip
 
     def _around(self, cover: Cover, within: Matches | None) -> Matches:
-        """Entries with a larger cell around one of these. Only shapes have such cells; a point has the smallest."""
+        """Return the entries that have a larger cell around the cover's. Only shapes do, since a point has the
+        smallest.
+        """
         if self._shapes is None:
             return NOTHING
         return self._snapshot.in_(self._cells, cover.ancestors(), within=within)
@@ -217,7 +224,7 @@ class _Field:
                     yield from ((entry, each) for each in stored_places(list(map(str, pieces)), self._options))
 
     def distances(self, place: tuple[float, float], ids: Ids) -> Column:
-        """To the nearest place of each entry, in the field's units; inf for an entry without a place."""
+        """Return the distance to each entry's nearest location, in the field's units, or inf if it has none."""
         x, y = place
         found = filled(len(ids), math.inf)
         if self._x is not None and self._y is not None:

@@ -1,8 +1,9 @@
-"""One result in the making: a document or a group, its score and distance, and the documents loaded for it.
+"""`Row`, one match of a query on its way to becoming a result.
 
-Matching gives a `Found`: the rows of the page and the number of results. Projection and includes fill the rows, and
-each row is dropped when it is written. A row reads its document when somebody asks for it, from the snapshot that the
-whole query sees.
+A row stands for a document or a group, and carries its score, its distance and the documents loaded for it. Matching
+creates the rows of a page, projections and includes read them, and each is dropped once it is written. A row reads its
+document only when that is first needed, from the snapshot that the whole query uses. The fields that the index itself
+stores for the entry are called *kept*.
 """
 
 from __future__ import annotations
@@ -47,11 +48,11 @@ class Row:
 
     def _count_document(self) -> None:
         if self._stored is not None and (size := self._stored.size_bytes) >= memory.DOCUMENT_SIZE_BYTES_MIN:
-            self._loan = memory.borrow(3 * size)  # with its JSON, and the result that is made of it
+            self._loan = memory.borrow(3 * size)  # Count it three times: the document, its JSON and the result.
 
     @property
     def snapshot(self) -> DocumentSnapshot:
-        """The moment of the database that the whole query sees."""
+        """The snapshot of the database that the whole query uses."""
         return self._snapshot
 
     @property
@@ -78,7 +79,7 @@ class Row:
 
     @property
     def fields(self) -> RawObject:
-        """The properties of the document, each as its text. The row must not be gone."""
+        """The document's properties, each as JSON text. It is empty if the document is gone."""
         if self._fields is None:
             json = self.json
             self._fields = {} if json is None else fields_of(json)
@@ -92,7 +93,7 @@ class Row:
         return None if found is None else bytes(found)
 
     def with_kept(self, names: Collection[str]) -> Row:
-        """The row with a document in which these fields are as the index keeps them."""
+        """Return a row whose document has the index's stored values for these fields, instead of its own."""
         kept = {name: value for name, value in fields_of(self.kept or b"{}").items() if name in names}
         if all(self.fields.get(name) == value for name, value in kept.items()):
             return self

@@ -1,6 +1,8 @@
-"""`vector.search()` over one snapshot of an index, and the order that joins likeness and words.
+"""Implements `vector.search()` on one snapshot of an index, and `hybrid()`, which ranks by both vectors and words.
 
-A search keeps the best few of what it is given, so matcher.py runs it after the other conditions of its `and`.
+A search keeps only the nearest few of the entries that it is given, so matcher.py runs it after the other conditions of
+its `and`. The *question* is what is searched for: vectors, strings to embed, or the ids of documents whose vectors to
+use.
 """
 
 from __future__ import annotations
@@ -33,13 +35,13 @@ if TYPE_CHECKING:
 SEARCH: Final = "vector.search"
 _CANDIDATES: Final = f"the number of candidates of {SEARCH}()"
 RANK_OFFSET: Final = 60  # the usual constant of reciprocal rank fusion
-_TIE_WEIGHT: Final = 1e-12  # of the words' score, which orders the entries behind the last rank
+_TIE_WEIGHT: Final = 1e-12  # The weight of the full-text score, which orders the entries that get no rank.
 _PLANNED_CANDIDATES_MAX: Final = 1_024  # a native plan does not count its memory
 _UNUSED_TIME: Final = datetime.min.replace(tzinfo=UTC)  # literals and parameters never read the present time
 
 
 class Vectors:
-    """The searches for vectors of one query. defaults: the similarity and the candidates where a call names none."""
+    """The vector searches of one query. `defaults` are the minimum similarity and the number of candidates."""
 
     def __init__(
         self, snapshot: IndexSnapshot, names: IndexNames, values: Values, words: FullText, embedder: Embedder | None,
@@ -78,7 +80,10 @@ class Vectors:
         return scores
 
     def _among_best(self, nearest: dict[int, float], field: VectorField, vector: bytes, count: int) -> dict[int, float]:
-        """Return those of the nearest entries that count. Only a shard has to leave some out."""
+        """Return `nearest` unchanged.
+
+        A shard overrides this to keep only the entries that are nearest over all shards.
+        """
         return nearest
 
 
@@ -205,7 +210,11 @@ def searches_vectors(node: Expression) -> bool:
 
 
 def fused_ranks(words: FullText, matches: Matches, vector_share: float) -> Column:
-    """Reciprocal rank fusion: an entry gets 1 / (60 + rank) for its words, and for each search that found it."""
+    """Return the hybrid score of each match, by reciprocal rank fusion.
+
+    An entry gets 1 / (60 + rank) for its full-text rank, and the same for each vector search that found it. The vector
+    terms are weighted by `vector_share`, and the full-text term by the rest.
+    """
     column = words.word_scores(matches)
     scale_column(column, -1, 0)
     best = order_by_columns(matches, (column,), 0, limits.VECTOR_FUSED_RANKS_MAX).matches()

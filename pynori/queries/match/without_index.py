@@ -1,7 +1,7 @@
-"""Finds documents without an index: all, those of a collection, those of some ids or of a prefix of ids.
+"""Finds documents without an index: all of them, those of a collection, or those with given ids or a prefix.
 
-A collection comes in the order of its last changes, ids in the order of their text. Clients keep their bookkeeping in
-`@hilo`, which is no part of "everything".
+A collection is returned in the order of the documents' last changes, and ids in alphabetical order. The collection
+`@hilo`, in which id ranges are recorded, is not part of "all documents".
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ def fitting_part(text: str) -> str:
 
 
 def checked_part(text: str, what: str) -> str:
-    """The text, if an index can look for it within its terms. Raises LimitExceeded."""
+    """Return a string if it is short enough for a partial match in an index. Otherwise raise LimitExceeded."""
     if fitting_part(text) != text:
         raise LimitExceeded(
             f"{what} has more bytes than QUERY_TEXT_PART_SIZE_BYTES_MAX ({QUERY_TEXT_PART_SIZE_BYTES_MAX}). "

@@ -1,1 +1,1 @@
-"""Plans a query: which way leads to its documents, and what an index must hold for it."""
+"""Plans a query: decides how its documents are found, and which fields an automatic index must have for it."""

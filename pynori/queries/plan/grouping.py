@@ -1,4 +1,8 @@
-"""Maps `group by` and its aggregations to the fields of the automatic index that holds the groups."""
+"""Maps `group by` and its aggregations to the fields of the automatic index that holds the groups.
+
+The index computes the keys, counts and sums in advance (`indexes/auto.py`). A query may refer to them as `key()`,
+`count()`, `sum(x)`, or by an alias from `select`. The functions here translate all of those to the index's field names.
+"""
 
 from __future__ import annotations
 
@@ -26,8 +30,6 @@ from pynori.rql.functions import misused
 
 AGGREGATIONS: Final = ("sum", "count")
 GROUP_FIELDS: Final = frozenset(("key", *AGGREGATIONS))
-# Matches a call of sum() with the path that its function returns, or a comment or string, which is skipped. An unclosed
-# comment or string matches to its end, so that no character is read twice.
 
 
 def group_key(expression: Path | Call, alias: str | None) -> AutoGroup:
@@ -41,9 +43,9 @@ def group_key(expression: Path | Call, alias: str | None) -> AutoGroup:
 
 
 def with_group_fields(query: Query) -> Query:
-    """Rewrite `where`, `order by` and `filter` to name the index's fields instead of the aliases in `select`.
+    """Rewrite `where`, `order by` and `filter` to use the index's fields instead of the aliases in `select`.
 
-    It is the query itself when it has no groups. Raises InvalidQuery.
+    A query without `group by` is returned unchanged. Raises InvalidQuery.
     """
     if not query.group_by:
         return query

@@ -1,4 +1,9 @@
-"""Finds the conditions of a query for groups that each shard can test on its own part of a group."""
+"""Finds the conditions of a map-reduce query that each shard can test on its own part of a group.
+
+A shard has only a part of each group, so it cannot test a condition on a sum or a count. A group's key is the same on
+every shard, though. Testing conditions on the key there saves sending and merging groups that cannot match. To know
+which fields of a result are copies of the key, this module inspects the reduce. When in doubt, it assumes that none is.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Plans how a query is executed, from its syntax tree and its parameters. Planning reads no data.
 
-When a query asks nothing of fields, its collection (or everything) is read as it is stored. When it asks for ids only,
-their documents are looked up. Any other query goes through an index: one that it names, or one that the database makes
-for it. requirements.py says what that one must hold.
+A query that neither tests nor sorts by fields reads its collection, or all documents, in stored order. One that selects
+only by id looks its documents up directly. Any other query uses an index: the one that it names, or an automatic one.
+requirements.py works out which fields the automatic index needs.
 """
 
 from __future__ import annotations
@@ -66,9 +66,9 @@ class Plan:
 
     @property
     def matched_page(self) -> Page:
-        """The page that matching gives.
+        """The page that matching has to return.
 
-        With `distinct` or `filter` it is everything, since only finished results can be counted.
+        With `distinct` or `filter` that is all matches, because only the finished results show which are on the page.
         """
         distinct = self.query.select is not None and self.query.select.distinct
         return Page(0, PAGE_SIZE_MAX) if distinct or self.query.filter is not None else self.page
@@ -126,9 +126,9 @@ _known_needs = LruCache[int, tuple[Query, Query, AutoIndexDefinition | None, tup
 
 
 def _needs_of(query: Query) -> tuple[Query, AutoIndexDefinition | None, tuple[str, ...]]:
-    """The query as it is run, what it needs of an automatic index, and why; None: it needs none.
+    """Return the query as it is run, the automatic index that it needs (or None), and the reasons for that.
 
-    The answer is remembered. Raises InvalidQuery for a call that may not stand where it stands.
+    The result is cached. Raises InvalidQuery if a function is called where it is not allowed.
     """
     known = _known_needs.get(id(query))
     if known is None or known[0] is not query:

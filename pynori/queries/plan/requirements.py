@@ -1,7 +1,7 @@
-"""What an index must hold to answer a query of a collection.
+"""Works out which fields an automatic index must have to run a query on a collection.
 
-Every path that the query compares, orders by or groups by is a field. The function around a path says how the index
-must keep its texts: as they are (`exact`), as words (`search`), as places (`spatial`), or with what suggestions need.
+Every path that the query compares, orders by or groups by becomes a field. The function around a path says how it must
+be indexed: case-sensitively (`exact`), as words (`search`), as a location (`spatial`), or for suggestions.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from pynori.rql.ast import (
 )
 from pynori.rql.functions import FUNCTIONS, Argument, Role, is_a
 
-# How many paths of a document make a place.
+# How many paths each function takes to describe a location.
 PLACE_PATHS: Final = {"spatial.point": 2, "spatial.wkt": 1}
 
 

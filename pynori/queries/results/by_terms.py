@@ -1,7 +1,8 @@
-"""Makes results of an index's terms instead of documents: facets, suggestions, and raw entries.
+"""Builds results from an index's terms instead of from documents: facets, suggestions, and raw entries for debugging.
 
-A row stands for one facet or one suggestion, whose answer is finished already. The row's fields are the terms of the
-facet under the path of its field, so that `include` finds the documents that the terms name.
+Facets and suggestions are computed in full first. To pass through the usual pipeline, each then gets a stand-in row,
+and the projector `Finished` just returns its result. The row's fields hold the facet's terms under the facet's path, so
+that `include` can load the documents whose ids those terms are.
 """
 
 from __future__ import annotations
@@ -26,12 +27,12 @@ if TYPE_CHECKING:
     from pynori.queries.results.facets import Facets
 
 
-# The finished answers, and for each the fields of its row.
+# The finished results, and for each the fields of its stand-in row.
 Answers = tuple[list[dict[str, Any]], list[dict[str, Any]]]
 
 
 class Finished:
-    """A projector for answers that are finished. The entry of a row is the number of its answer."""
+    """A projector for results that are already computed. A row's `entry` is the position of its result."""
 
     def __init__(self, answers: Sequence[Mapping[str, Any]]) -> None:
         self._answers = answers
@@ -47,7 +48,7 @@ def _answer_json(answered: Mapping[str, Any]) -> bytes:
 
 
 def through_terms(reading: IndexedQuery) -> tuple[Found, Finished]:
-    """The rows of a query for facets or suggestions, and what makes results of them. Pages do not apply."""
+    """Run a query for facets or suggestions, and return its rows and their projector. Paging does not apply."""
     select = reading.plan.query.select
     assert select is not None, "selects_by_terms says that this query selects a function of terms"
     name = next(each.expression.name for each in select.fields if isinstance(each.expression, Call))
@@ -86,7 +87,7 @@ def facet_reader(reading: IndexedQuery) -> Facets:
     return Facets(reading.view.snapshot, reading.names.find, lambda condition, within: match(condition, within, False))
 
 
-# What answers each function that makes results of terms.
+# The function that computes each kind of result.
 ANSWERS: Final[dict[str, Callable[[IndexedQuery], Answers]]] = {"facet": _facets, "suggest": _suggestions}
 
 

@@ -1,7 +1,11 @@
-"""Answers one query: reads rows in batches, makes results of them, and joins the results to an answer.
+"""Builds the response to one query: reads its matches in batches, projects them, and writes the JSON in pieces.
 
-An `Execution` holds its snapshots until it is closed. It blocks, and belongs in a thread. Memory holds one batch of
-rows and the ids to include, however many results there are.
+Each match is a *row*. It may be dropped by the `filter` or by `distinct`, and the projection may turn it into no result
+(a *gap*), one result or several. Includes and highlights are collected along the way, and follow the results. With a
+`filter` or `distinct`, the page can be chosen only at this stage, so the query is *paged late*.
+
+An `Execution` holds its snapshots until it is closed. It blocks, and belongs in a thread. It keeps only one batch of
+rows and the ids to include in memory, however many results there are.
 """
 
 from __future__ import annotations
@@ -47,7 +51,7 @@ if TYPE_CHECKING:
 
 
 class Explanations:
-    """Gathers the reason for each result's place: `{id or group key: [texts]}`."""
+    """Collects the explanation of each result's rank, as `{id or group key: [strings]}`."""
 
     __slots__ = ("_group_key", "found")
 
@@ -83,7 +87,7 @@ def explanations_of(query: Query, values: Values) -> Explanations | None:
 
 
 class Distinct:
-    """The results of `select distinct` so far. Only finished results can be compared, by a hash of 16 bytes."""
+    """The results that `select distinct` has seen so far, each as a 16-byte hash of its finished JSON."""
 
     __slots__ = ("_known",)
 
@@ -94,7 +98,7 @@ class Distinct:
         return len(self._known)
 
     def is_new(self, result: bytes) -> bool:
-        """Take in a result; returns whether it is the first of its kind. Raises LimitExceeded."""
+        """Record a result, and return whether it was not seen before. Raises LimitExceeded."""
         known = len(self._known)
         self._known.add(xxh3_64_of(result).to_bytes(8, "little") + xxh3_64_of(result, 1).to_bytes(8, "little"))
         if known == len(self._known):
@@ -106,13 +110,13 @@ class Distinct:
 
 
 Item = TypeVar("Item")
-ROW_ERRORS = (InvalidQuery, JavaScriptError)  # of a projection, for which one row is to blame
+ROW_ERRORS = (InvalidQuery, JavaScriptError)  # The errors of a projection that are caused by a single row.
 NOTHING_INCLUDED: Mapping[tuple[str, str], None] = MappingProxyType({})
 
 
 @dataclass(slots=True)
 class Facts:
-    """What an answer says about itself."""
+    """The statistics that a response reports about itself, such as its index and its total count."""
 
     index_name: str
     node_tag: str
@@ -160,7 +164,7 @@ class Facts:
 
 
 class Execution:
-    """The answer to one query in the making. Close it; a second close does nothing."""
+    """Produces the response to one query. The caller must close it, and a second `close` does nothing."""
 
     def __init__(
         self,
@@ -184,10 +188,13 @@ class Execution:
         began_ms: float | None = None,
         match: Callable[[Page], Found] | None = None,
     ) -> None:
-        """included: as in Includes. filter: of the query, when it has one. unranked_score: of rows without a score.
+        """Prepare to turn the matches in `found` into results.
 
-        began_ms: when the query arrived, before it waited for its index and matched. match: finds the matches of
-        another page, which take the place of those that the projection makes nothing of.
+        included: what the query's scripts have asked to include. It grows while they run.
+        filter: the query's `filter` clause, if it has one.
+        unranked_score: the score to report for rows that have none.
+        began_ms: when the query arrived, before it waited for its index and was matched.
+        match: finds the matches of another page, with which gaps in this one are filled.
         """
         self.query = query = plan.query
         self.facts = facts
@@ -220,7 +227,7 @@ class Execution:
         self._filter_limit = None if limit is None else values.count(limit, "filter_limit")
         if filter is not None:
             facts.scanned = 0
-        # Without an index, what passes a filter is all that is known.
+        # Without an index, the total counts only the matches that pass the filter.
         has_index = plan.access in (Access.INDEX, Access.AUTO_INDEX)
         self._counts_passed = filter is not None and not has_index
         # As in RavenDB, an array of results then takes one place on the page, whatever its length.
@@ -237,7 +244,7 @@ class Execution:
         return self._paged_late or self._includes.wanted or is_annotated
 
     def _whole_results(self, found: Found) -> WholeResults | ScannedResults | None:
-        """What writes results natively; None when they are no plain documents, or something else looks at them."""
+        """Return the engine's fast writer of whole documents, or None if each result has to pass through Python."""
         if self._looks_at_results or not isinstance(self._projector, WholeDocuments):
             return None
         if found.entries is None:
@@ -253,7 +260,10 @@ class Execution:
     # ---- results
 
     def _between(self, before: bytes, behind: bytes) -> Iterator[bytes]:
-        """The JSON of each result of the page between two texts. A piece may hold many results. Usable once."""
+        """Yield the JSON of the page's results, each between `before` and `behind`. This can be called only once.
+
+        One piece may hold many results.
+        """
         if self._whole is None:
             is_all = self._page.take >= PAGE_SIZE_MAX and not self._looks_at_results
             for result in self._all_results(behind + before) if is_all else self.results():
@@ -264,7 +274,7 @@ class Execution:
         self.facts.skipped += self._whole.missing
 
     def _all_results(self, between: bytes) -> Iterator[bytes]:
-        """As `results` for a page without an end, with those of a batch joined."""
+        """Yield results like `results`, for an unlimited page. Those of one batch are joined by `between`."""
         for rows in self._ahead(self._batches(self._found.rows), list):
             made: list[bytes] = []
             try:
@@ -279,7 +289,7 @@ class Execution:
             except ROW_ERRORS:
                 yield from made
                 raise
-            self._includes.add(rows[-1], b"")  # which counts what scripts have included
+            self._includes.add(rows[-1], b"")  # Check the limit on what scripts have included.
             if made and sum(map(len, made)) <= QUERY_PIECES_SIZE_BYTES:
                 yield between.join(made)
             else:
@@ -297,7 +307,7 @@ class Execution:
         """The JSON of each result of the page. Usable once."""
         made = self._made()
         if self._page.take == 0:
-            if self._paged_late:  # only the numbers are wanted
+            if self._paged_late:  # Run through all results only to count them.
                 deque(made, maxlen=0)
             if self._distinct is not None:
                 self.facts.total = len(self._distinct)
@@ -307,7 +317,7 @@ class Execution:
             yield result
 
     def _note(self, row: Row, result: bytes) -> None:
-        """Take in what a result of the page adds to the response."""
+        """Collect the includes, highlights and explanation of a result that is on the page."""
         self._includes.add(row, result)
         if self._highlights is not None:
             self._highlights.add(row.id, row.values_at)
@@ -322,10 +332,10 @@ class Execution:
         return islice((row.id for row in rows), self._page.take)
 
     def _made(self) -> Iterator[tuple[Row, bytes]]:
-        """Each result of the page, with its row.
+        """Yield each result of the page, with its row.
 
-        What is left out on the way is counted as skipped just before the next result. A client that goes on by the
-        size of the page and the number of skipped matches misses none.
+        A match that is left out is counted as skipped only when the next result is needed. So a client that advances by
+        the page size plus the skipped count misses no match.
         """
         for outcomes in chain(self._ahead(self._looked_at(), passed_rows), self._replacements()):
             results = self._rendered_for_page(passed_rows(outcomes))
@@ -384,7 +394,10 @@ class Execution:
             size *= 2  # Each page matches again, so there must be few of them.
 
     def _rendered_for_page(self, rows: list[Row]) -> Iterator[bytes | list[bytes] | None]:
-        """As `_rendered`. A filter or a gap may bring more rows than the page needs. No script may fail for those."""
+        """Project rows like `_rendered`, but only as many as the page needs.
+
+        A filter or a gap may supply more rows than that, and a script's error in one of those must not fail the query.
+        """
         may_exceed_page = self._filter is not None or self._is_replacing
         if not may_exceed_page or self._distinct is not None or self._page.take == 0:
             yield from self._rendered(rows)
@@ -408,9 +421,10 @@ class Execution:
             rows = rows[count:]
 
     def _looked_at(self) -> Iterator[Sequence[Outcome]]:
-        """The matches from the start of the page on, in batches. Those that fail the filter are only counted.
+        """Yield the matches from the start of the page on, in batches. Those that fail the filter are only counted.
 
-        The start counts documents, whatever became of them. Those before it tell which results are known.
+        The start is a position among the matches, whether or not they give results. With `distinct`, the matches before
+        it are projected too, to learn which results earlier pages have had.
         """
         found = self._found
         if self._filter is None:
@@ -433,7 +447,7 @@ class Execution:
             filter.raise_failure()
 
     def _learn(self, batches: Iterator[Sequence[Outcome]], known: Distinct) -> None:
-        """Take in the results of earlier pages."""
+        """Record the results of earlier pages, so that `distinct` does not repeat them."""
         for outcomes in batches:
             for result in self._rendered(passed_rows(outcomes)):
                 for one in result if isinstance(result, list) else [result]:
@@ -459,7 +473,7 @@ class Execution:
     def _read_batches(
         self, read: Callable[[int], list[Item]], count_max: int | None, size_max: int = QUERY_ROWS_BATCH
     ) -> Iterator[list[Item]]:
-        """Read matches in growing batches: the first results come at once, and scripts like many rows in one call."""
+        """Read matches in growing batches: the first results come quickly, and scripts later get many in a call."""
         size = 1
         count_left = sys.maxsize if count_max is None else count_max
         while count_left > 0:
@@ -475,7 +489,7 @@ class Execution:
                 size = min(size_max, size * 8)
 
     def _ahead(self, batches: Iterator[Item], rows_of: Callable[[Item], list[Row]]) -> Iterator[Item]:
-        """The same batches. While child processes project some, the next ones are read."""
+        """Yield the same batches, but read ahead so that child processes can project several of them in parallel."""
         projector = None if self._paged_late or memory.is_limited() else self._projector
         waiting: deque[Item] = deque()
         for batch in batches:
@@ -511,7 +525,7 @@ class Execution:
     # ---- answers
 
     def pieces(self) -> Iterator[bytes]:
-        """The whole answer of /queries."""
+        """Yield the complete response of /queries in pieces."""
         if self._running is not None and not self._paged_late:
             self._running.results = max(0, min(self._page.take, self._found.total - self._page.skip))
         yield b'{"Results":['
@@ -544,16 +558,16 @@ class Execution:
         return members
 
     def stream_facts(self) -> dict[str, Any]:
-        """What a streamed answer begins with."""
+        """Return the members with which a streamed response begins."""
         return self.facts.stream_start(self._clock)
 
     def lines(self) -> Iterator[bytes]:
-        """The answer of /streams/queries as lines of JSON."""
+        """Yield the response of /streams/queries as JSON lines."""
         yield b'{"Stats":' + encode(self.stream_facts()) + b"}\n"
         yield from self._between(b'{"Item":', b"}\n")
 
     def object_pieces(self) -> Iterator[bytes]:
-        """The answer of /streams/queries as one JSON object."""
+        """Yield the response of /streams/queries as one JSON object, in pieces."""
         yield encode(self.stream_facts())[:-1] + b',"Results":['
         yield from self._joined()
         yield b"]}"

@@ -1,6 +1,8 @@
-"""Counters, revisions and time series in `include`, and `counter()` and `counterRaw()` in `select`.
+"""Implements counters, revisions and time series in `include`, and `counter()` and `counterRaw()` in `select`.
 
-Counters and time series take the document first, unless it is the result's own: an alias, or a field that holds its id.
+These are the *extensions* of a document. The functions for counters and time series may take the *owner* as their first
+argument: an alias, or a field that holds a document's id. Without it, they refer to the result's own document. The
+classes here implement `ExtensionIncludes` of `includes.py`.
 """
 
 from __future__ import annotations
@@ -88,7 +90,7 @@ def _is_own(path: Path | None, query: Query) -> bool:
 
 
 def owner_ids(row: Row, path: Path | None, query: Query) -> list[str]:
-    """The ids of the documents that a path leads to; None: the row's own."""
+    """Return the ids of the documents that a path refers to. For None, that is the row's own document."""
     if path is None or _is_own(path, query):
         return [row.id] if row.id else []
     jobs.check()  # the row may have to read its document
@@ -102,7 +104,7 @@ def owner_ids(row: Row, path: Path | None, query: Query) -> list[str]:
 
 
 def counter_getter(call: Call, query: Query, values: Values, answers: Answers) -> Callable[[Row], bytes]:
-    """What gives the JSON of a selected counter. Raises InvalidQuery."""
+    """Return a function that gives the JSON of a selected counter for a row. Raises InvalidQuery."""
     *before, last = call.arguments
     owner = before[0] if before else None
     if owner is not None and not isinstance(owner, Path):
@@ -141,7 +143,7 @@ class CounterIncludes:
     def __init__(
         self, query: Query, wanted: Sequence[tuple[Path | None, CounterNames]], own_names: CounterNames | None
     ) -> None:
-        """own_names: all that is wanted, if it belongs to the results' own documents; otherwise None."""
+        """`own_names` has all wanted names if they all belong to the results' own documents, and is None otherwise."""
         self._query = query
         self._wanted = wanted
         self._own_names = own_names
@@ -174,6 +176,7 @@ def _counter_members(snapshot: DocumentSnapshot, names: dict[str, CounterNames])
 
 
 def join_names(earlier: CounterNames, later: CounterNames) -> CounterNames:
+    """Return the union of two sets of counter names, where an empty one stands for all counters."""
     if not earlier or not later:
         return ()
     return tuple(dict.fromkeys(earlier + later))
@@ -220,7 +223,7 @@ class RevisionIncludes:
                 self._change_vectors.update({value: None for value in row.values_at(path) if isinstance(value, str)})
 
     def add_from_scripts(self, includes: Iterable[tuple[str, str]]) -> None:
-        """includes: as in ScriptOutcome. The last timestamp counts."""
+        """Add the revisions that scripts have included, as (kind, value) pairs. The last timestamp wins."""
         for kind, text in includes:
             if kind == "revisions of":
                 self._ids[text] = None

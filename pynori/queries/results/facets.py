@@ -1,8 +1,8 @@
-"""Facets: how many matching entries each term of a field has, or each of several ranges, with aggregations.
+"""Facets count the matching entries by each term of a field, or by each of several ranges, and can aggregate fields.
 
-`facets_of` reads the facets from the query, and from the set-up documents that it names. `Facets` answers them from one
-snapshot of an index and the matching entries. Terms are spelt as the index keeps them, and the index itself aggregates
-numbers. No other documents are read.
+`facets_of` reads the facets from the query, or from a *setup document* that stores their definitions. `Facets` computes
+them from one snapshot of an index and the matching entries. Terms are returned as the index keeps them, and the index
+itself aggregates numbers, so no other documents are read.
 """
 
 from __future__ import annotations
@@ -58,10 +58,10 @@ BUCKETS_STEP = 256  # terms whose matches are in memory at the same time
 
 
 class CutText(NamedTuple):
-    """A term whose text others may have too, because it is only the beginning of a string."""
+    """The term of a very long string. Its text is only the string's beginning, so other terms may share it."""
 
     text: str
-    position: int  # tells it from those others
+    position: int  # Its position among the terms with this text.
 
 
 Load = Callable[[str], Mapping[str, Any] | None]  # a document by its id
@@ -83,7 +83,7 @@ class TermSort(Enum):
 
 @dataclass(frozen=True, slots=True)
 class FacetOptions:
-    """The page of terms that the answer gives. remaining: it names the terms behind the page, too."""
+    """The order and the page of a facet's terms. With `remaining`, the terms after the page are listed too."""
 
     sort: TermSort = TermSort.VALUE_ASCENDING
     start: int = 0
@@ -333,9 +333,9 @@ def _setup_aggregates(part: Options) -> tuple[Aggregates, ...]:
 
 
 class Facets:
-    """Answers facets about the entries that matched.
+    """Computes facets over the entries that matched.
 
-    find: the field that a path means, None where no entry has it. match: a condition, within a set of entries.
+    `find` returns the field for a path, or None if no entry has it. `match` matches a condition within some entries.
     """
 
     def __init__(self, snapshot: IndexSnapshot, find: Find, match: Match) -> None:
@@ -492,7 +492,10 @@ def term_text(term: Scalar | CutText) -> str:
 
 
 class FirstTerms:
-    """Keeps so many terms in order, and counts all. One sort would hold the interpreter until it is done."""
+    """Keeps the first `count` terms in a facet's order, and counts all terms and their matches.
+
+    Terms are sorted in short runs that are then merged, because one large sort would hold the GIL until it is done.
+    """
 
     def __init__(self, count: int, sort: TermSort) -> None:
         by_count: dict[TermSort, Callable[[Term], Any]] = {

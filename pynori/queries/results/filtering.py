@@ -1,9 +1,11 @@
 """Decides which rows pass the `filter` clause.
 
-Conditions run natively (match/filter.py), but for declared functions and regex(), which are JavaScript. In `filter
-dear(p) and p.Stock > 0` the native ones are asked first, and the script sees only the rows that are left. Scripts like
-many rows in one call, so these are decided some at a time. A script's error counts only when its row is reached, since
-RavenDB tests nothing after the end of the page.
+Conditions run in the engine (match/filter.py), except for declared functions and regex(), which need JavaScript. In
+`filter dear(p) and p.Stock > 0`, the native conditions are tested first, and the script sees only the rows that pass
+them. A script is more efficient with many rows in one call, so rows are tested in batches.
+
+A batch may reach beyond the end of the page, where RavenDB tests nothing. A script's error is therefore raised only
+when its row is actually needed.
 """
 
 from __future__ import annotations
@@ -40,9 +42,9 @@ from pynori.rql.ast import (
 if TYPE_CHECKING:
     from pynori.queries.match.filter import CompiledFilter
 
-OPERATORS: Final = {"=": "===", "!=": "!=="}  # the others are JavaScript's too
+OPERATORS: Final = {"=": "===", "!=": "!=="}  # The other operators are the same in JavaScript.
 SHORT_SCRIPT_BATCH: Final = 32  # Larger batches would mostly test matches that come after the end of the page.
-GIVEN: Final = "__given"  # of a script: an array of what its native conditions say of the row
+GIVEN: Final = "__given"  # The script's variable with the outcomes of the native conditions that are nested in it.
 
 
 class SplitFilter:
@@ -75,7 +77,7 @@ class SplitFilter:
     # ---- conditions in JavaScript
 
     def _text(self, node: Expression) -> str:
-        """An expression that is true where the condition holds."""
+        """Translate a condition to JavaScript. Parts without scripts are compiled natively, and read from GIVEN."""
         if not self._is_scripted(node):
             self.given.append(self._compile(node))
             return f"{GIVEN}[{len(self.given) - 1}]"
@@ -112,7 +114,7 @@ class Filter:
         self._first = split.first.bind(values)
         self._given = [condition.bind(values) for condition in split.given]
         self._runner = None if split.script is None else scripts.runner(split.script, GIVEN)
-        self._failure: JavaScriptError | None = None  # of the match after the outcomes of the last test
+        self._failure: JavaScriptError | None = None  # The error that cut the last `test` short.
 
     @property
     def batch_size_max(self) -> int:

@@ -37,7 +37,7 @@ from pynori.rql.functions import misused
 from pynori.text.analyzers import Analyzer
 from pynori.text.tokenizers import Token
 
-# One colour for each word of the search, in the order of the search; more words begin again.
+# One colour for each word of the search, in order. With more words, the colours repeat.
 COLOURS = (
     "yellow", "lawngreen", "aquamarine", "magenta", "palegreen", "coral", "wheat", "khaki", "lime", "deepskyblue",
     "deeppink", "salmon", "peachpuff", "violet", "mediumpurple", "palegoldenrod", "darkkhaki", "springgreen",
@@ -45,7 +45,7 @@ COLOURS = (
 )  # fmt: skip
 PRE_TAGS = tuple(f'<b style="background:{colour}">' for colour in COLOURS)
 POST_TAGS = ("</b>",)
-FRAGMENT_LENGTH_MIN = 18  # a mark with its margins
+FRAGMENT_LENGTH_MIN = 18  # Enough for a highlighted word and its margins.
 
 Analyze = Callable[[str], Iterable[Token]]
 

@@ -1,8 +1,11 @@
-"""Documents that go along with results: each result names ids, and the answer ends with their documents.
+"""Implements `include`: collects the ids that the results refer to, and appends those documents to the response.
 
-A path leads through the document, or through what was selected of it. A document that is a result as a whole is not
-written again, and a missing one is left out. A document in conflict is only marked as such; a client that loads it
-learns more.
+A path is looked up in the result's document, and then in its projection. A document that is already a whole result is
+not written again, and a missing one is left out. A document in conflict is only marked as such, and a client learns
+more by loading it.
+
+The same clause can include compare-exchange values and *extensions* (counters, time series and revisions), which become
+further members of the response.
 """
 
 from __future__ import annotations
@@ -42,16 +45,16 @@ _items_of = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 class ExtensionIncludes(Protocol):
-    """What the results of one query include of one kind of the things that documents carry."""
+    """Collects one kind of extension, such as counters, for the results of one query."""
 
     def add(self, ids: Sequence[str], rows: Iterable[Row]) -> None:
         """Note what some results need. Their rows may be made only on demand, so use the ids where they suffice."""
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
-        """The members that the answer gets."""
+        """Read what was collected, and return it as members of the response."""
 
     def describe(self, wanted: WantedExtensions) -> None:
-        """Enter what `members` would read."""
+        """Record in `wanted` what `members` would read, so that other shards can read it instead."""
 
 
 BeginExtension = Callable[[], ExtensionIncludes]
@@ -111,9 +114,10 @@ class Includes:
     def __init__(
         self, clause: IncludeClause, values: Values, by_scripts: Mapping[tuple[str, str], None], *, are_whole: bool
     ) -> None:
-        """by_scripts: what the query's scripts have included so far. It grows while results are made.
+        """Begin to collect the includes of one request.
 
-        are_whole: results are whole documents, so none of them is needed again.
+        by_scripts: what the query's scripts have included so far. It grows while results are produced.
+        are_whole: the results are whole documents, so none of them needs to be included again.
         """
         arguments = clause.read_arguments(values)
         self._by_scripts = by_scripts
@@ -134,7 +138,7 @@ class Includes:
         return bool(self.paths or self._value_paths or self._extensions)
 
     def add(self, row: Row, result: bytes) -> None:
-        """Take in the ids that one result names. result: what was made of the row."""
+        """Collect what one result refers to. `result` is the JSON that the projection made of the row."""
         if self._extensions or self._value_paths:
             self.add_for_members((row.id,), (row,), result)
         if not self.paths and not self._by_scripts:
@@ -189,7 +193,7 @@ class Includes:
         return values
 
     def extension_members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
-        """The members of the answer for what the results' documents carry."""
+        """Return the members of the response for the included counters, time series and revisions."""
         members: dict[str, Any] = {}
         for extension in self._all_extensions():
             members |= extension.members(snapshot)
@@ -258,7 +262,7 @@ def included_member(id: str, read: Callable[[str], StoredDocument | ForeignDocum
     except ConflictError:
         # Node's client demands a change vector before it looks at the mark.
         return b'%b:{"@metadata":{"@id":%b,"@change-vector":"","@conflict":true}}' % (quoted(id), quoted(id))
-    return b"" if found is None else quoted(found.id) + b":" + found.json  # as it was saved, whoever names it
+    return b"" if found is None else quoted(found.id) + b":" + found.json  # The key is the id in its stored case.
 
 
 def ids_at(fields: RawObject, parts: tuple[str, ...]) -> list[str]:

@@ -1,7 +1,8 @@
-"""The names that the expressions of `select` have in a result.
+"""Determines the name that each expression of `select` has in a result.
 
-A field is called by its path, without the alias of its source or of a loaded document; a call by what it tells of. Two
-names of one result differ, since a client would see only one of them.
+Without `as`, a field is named by its path, minus the alias of the source or of a loaded document. A call is named by
+its function, or by the counter or the field that it reads. The names must differ, since a client would see only one of
+two equal ones.
 """
 
 from __future__ import annotations
@@ -68,9 +69,9 @@ def stored_names(path: Path) -> tuple[str, str]:
 
 
 def omits_missing(query: Query, stores: Callable[[str], bool]) -> bool:
-    """Whether a projection from a static index leaves out the fields that a document lacks, instead of giving null.
+    """Return whether a projection from a static index leaves out fields that a document lacks, instead of giving null.
 
-    As in RavenDB, it does beside anything that the index holds: the id, or a field that it `stores`.
+    As in RavenDB, it does so if it also selects something that the index holds: the id, or a field that it `stores`.
     """
     selected = [] if query.select is None else [each.expression for each in query.select.fields]
     paths = [path.without(query.source.alias) for path in map(as_path, selected) if path is not None]

@@ -1,7 +1,8 @@
-"""Makes the JSON of results: whole documents, chosen fields, or what a script gives.
+"""Implements `select`: turns rows into the JSON of results, as whole documents, chosen fields, or a script's output.
 
-Fields are cut out of the documents' text, so that numbers keep their digits. A projection has `@projection` in its
-metadata, beside the metadata of its document. Rows come in batches, since scripts run over many rows at once.
+`projector_of` picks the *projector* for a query. Fields are cut out of the documents' JSON text, so that numbers keep
+their digits. A projected result has `@projection` in its metadata, in addition to its document's metadata. Rows come in
+batches, because a script runs on many rows in one call.
 """
 
 from __future__ import annotations
@@ -49,9 +50,10 @@ from pynori.rql.functions import misused
 
 
 def group_script(text: str, query: Query) -> str:
-    """The script that projects a group, with `key()`, `count()` and `sum(x => x.Price)` unless these names are taken.
+    """Wrap the script that projects a group, to give it `key()`, `count()` and `sum(x => x.Price)`.
 
-    The index has added up already. So `sum` calls its function once, with an object that has each sum at its path.
+    A name that the query already uses is not defined. The index has computed the sums, so `sum` just calls its function
+    once, on an object that has each sum at its path.
     """
     keys = key_names(query)
     key = field_script(keys[0]) if len(keys) == 1 else _object({name: field_script(name) for name in keys})
@@ -63,7 +65,7 @@ def group_script(text: str, query: Query) -> str:
 
 
 def field_script(name: str) -> str:
-    """A field of the group in JavaScript. Its name is a whole path."""
+    """Return the JavaScript that reads a field of a group. The field's name is a whole path, which may have dots."""
     return f"this[{quoted(name).decode()}]"
 
 
@@ -97,7 +99,7 @@ class ScriptRunner(Protocol):
     """Runs an expression in JavaScript over rows. Its names are the source's alias and those of `load`."""
 
     def begin(self, rows: Sequence[Row]) -> bool:
-        """Begin with rows that `run` gets later, in the same order. False: the caller gains nothing by reading on."""
+        """Start on rows that `run` will get later, in the same order. Return False if reading ahead gains nothing."""
 
     def forget_begun(self) -> None:
         """Give up the rows that were begun, so that `run` takes any others."""
@@ -106,9 +108,10 @@ class ScriptRunner(Protocol):
 
 
 class Sources(msgspec.Struct, frozen=True):
-    """What projections read beside the documents.
+    """What a projection needs besides the rows.
 
-    script: makes a runner of an expression in JavaScript. kept: rows hold the fields that the index stores.
+    script: returns a runner for a JavaScript expression.
+    kept: the rows carry the fields that the index stores.
     """
 
     values: Values
@@ -117,7 +120,7 @@ class Sources(msgspec.Struct, frozen=True):
     behavior: ProjectionBehavior = ProjectionBehavior.DEFAULT
     # The metadata has only `@projection`. For `distinct`, that makes equal results equal texts.
     bare_metadata: bool = False
-    omits_missing: bool = False  # every field that a document lacks is left out; else only those with the alias
+    omits_missing: bool = False  # Leave out all missing fields, and not only those written with the alias.
     answers: Answers | None = None  # how counters are read, if some may be in other shards
 
     def metadata(self, row: Row) -> bytes:
@@ -129,7 +132,7 @@ class Sources(msgspec.Struct, frozen=True):
 
 
 def metadata_end(score: float | None) -> bytes:
-    """What takes the place of the closing brace of a document's metadata in a projection."""
+    """Return the text that replaces the closing brace of a document's metadata in a projection."""
     return b',"@projection":true}' if score is None else b',"@projection":true,"@index-score":%b}' % encode(score)
 
 
@@ -239,7 +242,7 @@ class MetadataOnly:
 
 
 class LoadedWhole:
-    """The loaded document of each row, or each of several. An object without properties stands for a missing one."""
+    """The projector for `select` of a loaded document's alias. A missing document gives an object without fields."""
 
     def __init__(self, alias: str, sources: Sources) -> None:
         self._alias = alias
@@ -265,7 +268,7 @@ def loaded_json(row: Row, alias: str) -> bytes | None:
 
 
 class Fields:
-    """Chosen fields under their names, and metadata."""
+    """The projector for a list of fields. It makes one getter for each, and joins their values with the metadata."""
 
     def __init__(self, query: Query, fields: Sequence[SelectField], sources: Sources) -> None:
         self._sources = sources
@@ -295,7 +298,7 @@ class Fields:
     def _getter(self, selected: SelectField) -> Getter:
         expression = selected.expression
         if isinstance(expression, Literal) and selected.alias is None:
-            # A name that is a keyword too has to be quoted.
+            # A quoted string may be the name of a field that is also a keyword.
             expression = as_path(expression) or expression
         if self._grouped:
             return self._group_getter(expression)
@@ -401,7 +404,7 @@ class Fields:
         return self._path_getter(Path((path.text, METADATA)))
 
 
-# What answers each function of `select`.
+# The method that makes the getter for each function of `select`.
 GETTERS: Final[dict[str, Callable[[Fields, Call], Getter]]] = {
     "id": Fields._id_getter,
     "getMetadata": Fields._metadata_getter,

@@ -109,7 +109,10 @@ def _loaded_path(expression: Expression, query: Query) -> tuple[bytes, ...] | No
 
 
 def _loaded_key(alias: str) -> bytes:
-    """Return the key of a loaded document. No property has it, since the engine does not escape slashes."""
+    """Return the key that stands for a loaded document.
+
+    It begins with an escaped slash, which the engine never writes, so no real property can have it.
+    """
     (key,) = json_keys(alias)
     return b'"\\/' + key[1:]
 

@@ -1,4 +1,8 @@
-"""Time series in `select`: `timeseries(from ...)`, and calls of what `declare timeseries` has declared."""
+"""Projects time series in `select`: inline `timeseries(from ...)` queries, and calls of `declare timeseries` functions.
+
+`SeriesFunctions` runs those queries for a document (`series_query.py`), `SeriesLayout` says which fields of the
+`select` they are, and `SeriesFields` is the projector that combines them with the other fields.
+"""
 
 from __future__ import annotations
 
@@ -65,10 +69,11 @@ class SeriesFunctions:
         return any(map(self.answers, self._selected))
 
     def answers(self, node: Expression) -> bool:
+        """Return whether an expression is a time series query, or a call of a declared one."""
         return isinstance(node, TimeSeriesQuery) or (isinstance(node, Call) and node.name in self._declared)
 
     def call(self, snapshot: DocumentSnapshot, id: str, name: str, arguments: Sequence[Any]) -> SeriesResult:
-        """Run a declared one for a document."""
+        """Run a declared time series query for a document."""
         if name not in self._declared:
             raise InvalidQuery(f"the query declares no time series {name}()")
         parameters, _ = self._declared[name]
@@ -86,7 +91,7 @@ class SeriesFunctions:
         return query.run(snapshot, id, bound)
 
     def for_script(self, snapshot: DocumentSnapshot, name: str, arguments: list[Any]) -> msgspec.Raw:
-        """A query that names no document means the first argument."""
+        """Run a declared query for a script. If the query names no document, it reads that of the first argument."""
         id = str(value_at(arguments[0], ID) or "") if arguments else ""
         return msgspec.Raw(b"{%b}" % self.call(snapshot, id, name, arguments).members())
 
@@ -125,7 +130,7 @@ class SeriesLayout:
         self.series = {name: each.expression for name, each in named if functions.answers(each.expression)}
         other_fields = [field for field in fields if not functions.answers(field.expression)]
         self.others = Fields(query, other_fields, sources)
-        # Whether it serves other values of the parameters too.
+        # Whether the layout can be reused with other values of the parameters.
         self.is_constant = all(_is_plain(field.expression, query) for field in other_fields)
 
 
@@ -152,12 +157,12 @@ class SeriesFields:
         return [] if self._is_whole else list(self._series)
 
     def render(self, rows: Sequence[Row]) -> Iterator[bytes | None]:
-        """One at a time, since each may be large."""
+        """Yield the results one at a time, since each may be large."""
         for row, others in zip(rows, self._others.render(rows), strict=True):
             yield None if others is None else self._one(row, others)
 
     def _one(self, row: Row, others: bytes) -> bytes:
-        """others: the object of the other fields, whose last member is the metadata."""
+        """Return the result of a row. `others` is the JSON object of its other fields, which ends with the metadata."""
         members = []
         for name, node in self._series.items():
             result = self._functions.run(node, row)

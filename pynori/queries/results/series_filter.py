@@ -1,9 +1,12 @@
-"""The `where` of a time-series query as a function of entries.
+"""Compiles the `where` of a time series query to a function that tests a whole chunk of entries, and returns a mask.
 
-Texts compare with their letter case. Values of different kinds are neither equal nor ordered; a missing value is null.
+String comparisons are case-sensitive. Values of different kinds are neither equal nor ordered, and a missing value is
+null.
 
-What depends on the tag is evaluated once for each distinct tag. The engine orders two
-columns of numbers, and a comparison is evaluated once for each possible order, on numbers that stand for it.
+Python never loops over the entries to compare them. A condition on the tag is evaluated once for each distinct tag. For
+numbers, the engine's `order_cells` classifies each pair of *cells* as less, equal, greater or missing. The comparison
+is evaluated once for each such class, on example values, and the outcomes are used as a translation table. A value that
+is not a column is compared through its *pivot*, the nearest double.
 """
 
 from __future__ import annotations
@@ -58,7 +61,7 @@ class EntryScope:
     def __init__(
         self, query: TimeSeriesQuery, series: Series, values: Values, bound: Mapping[str, Any], named: Sequence[str]
     ) -> None:
-        """bound: the arguments of a declaration, or the documents of the query, by name. named: the series' values."""
+        """`bound` has a declaration's arguments or the query's documents, by name. `named` names the series' values."""
         self._query = query
         self._values = values
         self._bound = bound
@@ -81,7 +84,10 @@ class EntryScope:
         return value_at(self._bound, node.parts)
 
     def of_tag(self, node: Expression) -> Callable[[str | None], Any] | None:
-        """What gives `Tag`, or a field of the document that a tag names; None for anything else."""
+        """Return a function from a tag to `Tag` or to a field of the tag's document.
+
+        Return None for other expressions.
+        """
         return self._of_tag(node, self._word(node))
 
     def _of_tag(self, node: Expression, word: str) -> Callable[[str | None], Any] | None:
@@ -151,10 +157,13 @@ class EntryScope:
         return among
 
     def _time_of(self, text: object) -> int:
-        """A condition sees the local times that results show, unless its timestamp has an offset of its own."""
+        """Parse a timestamp of a condition. Unless it has its own offset, it is in the query's local time, like
+        results.
+        """
         return bound_of(text) - (0 if OWN_OFFSET.search(str(text)) else self._offset_ms)
 
     def _word(self, node: Expression) -> str:
+        """Return an unquoted path in lower case and without the alias, such as "timestamp", or "" for anything else."""
         return node.without(self._query.alias).text.lower() if isinstance(node, Path) and not node.quoted else ""
 
     def _operand(self, node: Expression, word: str, is_time: bool = False) -> Column | TagValue:

@@ -25,7 +25,7 @@ AGGREGATIONS: Final = {
 }
 OTHER_NAMES: Final = {"average": "avg", "standarddeviation": "stddev"}
 UNASKED: Final = ("first", "last", "min", "max", "sum", "avg")  # what a query without select gets
-NEED_ENTRIES: Final = frozenset(("Percentile", "StandardDeviation"))  # a rollup cannot tell them
+NEED_ENTRIES: Final = frozenset(("Percentile", "StandardDeviation"))  # These cannot be computed from a rollup.
 
 
 class Aggregations(msgspec.Struct, frozen=True):

@@ -1,8 +1,8 @@
-"""Suggestions: finds terms of a field that resemble a word, as for "did you mean".
+"""Suggestions find the terms of a field that resemble a word, as for "did you mean".
 
-A term is compared with the word only when the two share a run of letters. Short words share single letters and pairs,
-long ones three or four letters. So a long term is never suggested for a short word. Then the measure decides. The most
-alike terms come first, and of equal ones those in more entries.
+A term is a candidate only if it shares a run of letters with the word: one or two letters for a short word, and three
+or four for a long one. So a long term is never suggested for a short word. The chosen distance measure then ranks the
+candidates. The most similar come first, and among equals those that more entries have.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Distance(Enum):
 
 
 class Sort(Enum):
-    """POPULARITY: only terms in at least as many entries as the word itself."""
+    """With POPULARITY, only terms that are in at least as many entries as the word itself are suggested."""
 
     POPULARITY = "Popularity"
     NONE = "None"
@@ -56,7 +56,7 @@ MEASURES: dict[Distance, int] = {
 
 @dataclass(frozen=True, slots=True)
 class SuggestOptions:
-    """accuracy: the least likeness, from 0 to 1."""
+    """The options of `suggest()`. `accuracy` is the minimum similarity, from 0 to 1."""
 
     accuracy: float = 0.5
     page_size: int = 15
@@ -131,7 +131,7 @@ def answer(suggest: Suggest, snapshot: IndexSnapshot, find: Find) -> dict[str, A
         spelt = word if field.exact else lower(word)
         own_count = snapshot.count_of(field.number, spelt)
         if own_count and options.sort is Sort.NONE:
-            found[spelt] = None  # it is a word already
+            found[spelt] = None  # The word itself is in the index.
             continue
         for term in terms_like(snapshot, field.number, spelt, measure, options.accuracy, own_count, size):
             found[term] = None

@@ -25,12 +25,13 @@ ID: Final = "@id"
 LEFT_OUT: Final = frozenset((ID, "@change-vector", "@last-modified", "@flags", "@index-score"))  # of the metadata
 FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r")
 WORDS: Final = {b"true": "True", b"false": "False", b"null": ""}
-_OWN_COLUMN: Final = re.compile(r"@id|@metadata\.@?[\w.-]+")  # no formula, and importers look for this spelling
+# These names are not formulas, and importers need them unquoted.
+_OWN_COLUMN: Final = re.compile(r"@id|@metadata\.@?[\w.-]+")
 _items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 def rows_of(results: Iterable[bytes], series: Sequence[str]) -> Iterator[Cells]:
-    """The rows of results. series: the names of the members that hold time series."""
+    """Flatten results into rows of cells. `series` has the names of the members that hold time series."""
     for result in jobs.checked(results):
         cells = _cells_of(result)
         if len(series) != 1:
@@ -109,7 +110,7 @@ def lines_of(rows: Iterable[Cells], columns: Sequence[str]) -> Iterator[bytes]:
 
 
 def chosen(cells: Cells, columns: Sequence[str]) -> Cells:
-    """The cells, and those of the columns that name an object, as its JSON."""
+    """Add a cell for each requested column that names a whole object, with that object's JSON, and return the cells."""
     for column in columns:
         if column not in cells:
             below = {name[len(column) + 1 :]: value for name, value in cells.items() if name.startswith(column + ".")}

@@ -1,6 +1,8 @@
-"""Facets and suggestions over several shards: each shard counts all of its terms, and one adds and pages them.
+"""Computes facets and suggestions in a sharded database.
 
-The first terms of a shard would not be enough, because a term may be among the first of the sum and of no shard.
+Each shard counts all of its terms and sends these *tallies* (`tally`). The node that coordinates the query adds them up
+and selects the page (`merge`). Sending only each shard's top terms would not be enough, because a term can be among the
+top of the sum without being among the top of any shard.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from pynori.text.filters import lower
 
 
 class Tally(msgspec.Struct, array_like=True):
-    """The entries of one term or range."""
+    """One shard's count of the entries with one term, or in one range."""
 
     subject: int  # the position of the facet in the query, or that of the word among all words
     term: Scalar  # of a range, its position
@@ -44,7 +46,7 @@ class Tally(msgspec.Struct, array_like=True):
 
 @dataclass(frozen=True, slots=True)
 class Subjects:
-    """What a query selects. One of the two is empty."""
+    """The facets or the suggestions that a query selects. One of the two is empty."""
 
     facets: Sequence[Facet] = ()
     suggests: Sequence[Suggest] = ()
@@ -173,7 +175,11 @@ def _merge_suggestions(asked: Sequence[Suggest], tallies: Iterable[Tally]) -> An
 
 
 def _best_terms(suggest: Suggest, tallies: list[Tally]) -> list[str]:
-    """Return the suggestions for one word. The engine ranks them, in an index whose counts have the same order."""
+    """Return the suggestions for one word, from the tallies of all shards.
+
+    To reuse the engine's ranking, the candidates are put into a temporary index, in which a term with a higher total
+    count is in more entries.
+    """
     options = suggest.options
     word = next((tally for tally in tallies if tally.is_word), None)
     if word is None:

@@ -1,6 +1,6 @@
-"""Writes results that are documents as they are, natively and many at a time.
+"""The fast path for results that are whole, unchanged documents, which the engine writes many at a time.
 
-Most queries ask for such results. They need no row and no Python object each.
+Most queries ask for such results. This way they need no `Row` or other Python object each.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ END_MARK = b"\0"  # JSON holds no zero byte
 
 
 class WholeResults:
-    """The documents of entries, in their order. missing: how many documents were gone so far."""
+    """Writes the documents of index entries, in order. `missing` counts those that have been deleted since."""
 
     __slots__ = ("_documents", "_ids", "_index", "_running", "missing")
 
@@ -39,7 +39,10 @@ class WholeResults:
         self.missing = 0
 
     def pieces(self, before: bytes, behind: bytes, score: float | None = None) -> Iterator[bytes]:
-        """Some results at a time, each between two texts. score: for the metadata of each."""
+        """Yield the results in pieces, each between `before` and `behind`.
+
+        A `score` is added to each one's metadata.
+        """
         if score is not None:
             yield from _scored(self.pieces(before, END_MARK), score, behind)
             return
@@ -75,6 +78,6 @@ class ScannedResults:
 
 
 def _scored(pieces: Iterator[bytes], score: float, behind: bytes) -> Iterator[bytes]:
-    """pieces: with END_MARK behind each document, whose last property is its metadata."""
+    """Add a score to each document's metadata, which is its last property. END_MARK must follow each document."""
     ending = b',"@index-score":%g}}%b' % (score, behind)
     return (made.replace(b"}}" + END_MARK, ending) for made in pieces)

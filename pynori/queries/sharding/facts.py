@@ -1,7 +1,9 @@
-"""Decisions that depend on what an index lacks, which a shard must not take from its own entries.
+"""Lets a shard ask the others before a decision that depends on something being absent from its index.
 
-A range of timestamps or durations compares strings as text if its field has no value of that kind. A name stands for a
-field in another case if no field is spelt like it. A shard that is about to do either asks the others first.
+An unsharded index makes two such decisions. A range of timestamps or durations is compared with strings as text if the
+field has no value of that kind. And a name resolves to a field in another case if no field has exactly its spelling. A
+shard sees only its own entries, so it could decide differently from the whole index. Before it does either, it asks
+whether any shard has such a value or field. That is a *fact*, exchanged through `totals.py`.
 """
 
 from __future__ import annotations

@@ -55,7 +55,9 @@ class FieldKeys:
         }
 
     def anywhere(self, name: str, is_here: bool) -> bool:
-        """The `Anywhere` of a shard. Numbers alone are no reason for a further round."""
+        """Return whether a fact about a field holds in any shard. Having numbers does not cause another round by
+        itself.
+        """
         return bool(self._totals.sum(OPTIONAL + name if name.startswith(HAS_NUMBERS) else name, is_here))
 
     def __contains__(self, position: int) -> bool:
@@ -112,7 +114,7 @@ class ShardQuery(AskingQuery):
         if self._totals.known or not is_sorted_by_index(self._orders):
             return None
         where = self.plan.query.where
-        if where is not None and searches_vectors(where):  # a count has no scores, but needs the nearest of all shards
+        if where is not None and searches_vectors(where):  # Even a count needs the nearest entries over all shards.
             return None
         if may_compare_as_text(ranges_in(where), self.view.snapshot, self.names, self.values):
             return None
@@ -145,7 +147,7 @@ class ShardQuery(AskingQuery):
 
 
 class ShardMatcher(Matcher):
-    """Matches all conditions on each shard, so that each of them adds its share to the same totals."""
+    """A matcher that never skips a condition, so that every shard contributes its share to the same totals."""
 
     def __init__(self, statistics: Statistics, words: ShardWords, *arguments: Any) -> None:
         super().__init__(*arguments)
@@ -208,7 +210,10 @@ class ShardOrderer(Orderer):
         return super()._coded(matches, field, highest) if len(matches) else ([], [])
 
     def _ranks_by_sorter(self, name: str, values: list[Scalar]) -> list[float]:
-        """Rank the values among those of all shards. One that is newer than these comes between its neighbours."""
+        """Rank this shard's values among those gathered from all shards.
+
+        A value that was indexed after the gathering gets a rank between those of its neighbours.
+        """
         gathered = self._totals.gather(f"sorted {len(self._columns)}", list(values)) or []
         shared = dict.fromkeys(map(_typed, gathered))
         if len(shared) > QUERY_SORT_VALUES_MAX:

@@ -1,8 +1,11 @@
-"""The part of one query on one shard: it hands out its matches in order, as far as the orchestrator asks for them.
+"""Runs one shard's *part* of a query, and hands out its matches in order as the orchestrator asks for them.
 
-The sort keys of the matches come first. The orchestrator merges them, and then asks for the *outcomes* of those that
-are on the page: only these are read, filtered and projected. A plain query for an early page sends both at once, and
-is then over. Any other holds its snapshots until it is closed.
+The *orchestrator* is the node that has received the query. It first gets the sort keys of each shard's matches, and
+merges them. It then asks for the *outcomes* of those that are on the page, and only these are read, filtered and
+projected.
+
+A plain query for an early page is *eager*: the shard sends keys and outcomes at once, and is then done. Any other query
+holds its snapshots until it is closed.
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ if TYPE_CHECKING:
 
 KEYS_BATCH: Final = 1_024  # sort keys in one call
 FIRST_KEYS_BATCH: Final = 128  # where a filter or `distinct` leaves open how many are needed
-OUTCOMES_SIZE_BYTES: Final = MIB  # after so many, the outcomes of one call end
+OUTCOMES_SIZE_BYTES: Final = MIB  # One call stops collecting outcomes at this size.
 EAGER_SKIP_MAX: Final = 100  # for a later page, a second call costs less than the results before the page
 
 # The outcome of a match is its result, a list if a script gives an array, or one of these.
@@ -56,7 +59,8 @@ REJECTED: Final = 0  # by the filter
 GONE: Final = 1  # its document was deleted after it was indexed
 GAP: Final = 2  # the projection has made nothing of it
 Outcome = bytes | list[bytes] | int
-Shown = Sequence[Sequence[int]]  # results that are on the page: the position of each one's match, and its own in that
+# The results that are on the page, each as the position of its match and its position within that match's outcome.
+Shown = Sequence[Sequence[int]]
 
 
 class Batch(NamedTuple):
@@ -68,7 +72,7 @@ class Batch(NamedTuple):
 
 
 class Opening(NamedTuple):
-    """What a shard says first. `shares` are those of `Totals`."""
+    """A shard's first reply to a query. `shares` are its contributions to the totals (`totals.py`)."""
 
     total: int
     is_stale: bool
@@ -137,7 +141,7 @@ class Part:
         wants_ids: bool,
         call_for_series: CallForSeries,
     ) -> None:
-        """wants_ids: the outcome of a match that passes the filter is its id, and nothing is projected."""
+        """With `wants_ids`, the outcome of a match that passes the filter is its id, and nothing is projected."""
         self._call_for_series = call_for_series
         plan = planned.plan
         self._is_eager = is_eager(plan.query, plan.page, planned.request) and not wants_ids
@@ -235,7 +239,7 @@ class Part:
 
 
 class PartExecution(Execution):
-    """The matches of one shard, by their positions from 0. Each call may only go on from where the last one was."""
+    """The matches of one shard, numbered from 0. Calls can only move forward through them."""
 
     def __init__(
         self,
@@ -293,7 +297,7 @@ class PartExecution(Execution):
         return keys
 
     def pass_over(self, position: int, shown: Shown) -> None:
-        """Forget the matches before a position, and take in those of their results that are on the page."""
+        """Drop the matches before a position, and collect the includes and the like of the results in `shown`."""
         for match_position, result_position in shown:
             row, outcome = self._sent[match_position]
             assert not isinstance(outcome, int), "only a result can be shown"

@@ -1,9 +1,11 @@
-"""The fast path for the part of a query: an early page of whole documents or plain fields, in the order of fields.
+"""The fast path for a shard's part of a query: an early page of whole documents or plain fields, ordered by fields.
 
-It gives the same `Opening` as `part.py`, from a native plan that is kept until the index commits, and without a row or
-an `Execution`. It runs on the event loop, and declines whatever is unusual, large or slow.
+It returns the same `Opening` as `part.py`, but without rows or an `Execution`, from a native plan that is cached until
+the index next commits. It runs on the event loop, and declines whatever is unusual, large or slow. A query text that
+was declined or slow is not tried again for a growing number of requests.
 
-The shards of one database on the orchestrator's node run together, and read only the documents that can be on the page.
+The shards of one database that are on the orchestrator's node run together. Their keys are merged first, so that only
+the documents that can be on the page are read.
 """
 
 from __future__ import annotations
@@ -78,7 +80,7 @@ class _Compiled(NamedTuple):
 
 
 class _Part:
-    """What is known of one text of a query on one shard."""
+    """The cached index and plan for one query text on one shard."""
 
     __slots__ = ("chosen_until_ms", "compiled", "index_changes", "index_name")
 
@@ -103,7 +105,7 @@ class _Part:
 
 
 class _Text:
-    """What is known of one text of a query on some shards of this node."""
+    """The cached plans for one query text on some shards of this node, and its backoff."""
 
     __slots__ = ("backoff", "parts", "plan", "skips_left")
 
@@ -126,7 +128,10 @@ class QuickParts:
         self._texts = LruCache[tuple[str, ...], _Text](QUERY_SHORT_TEXTS)
 
     def open(self, shards: Sequence[OpenShard], request: QueryRequest) -> list[Opening] | None:
-        """Return all that a page needs of some shards, or None to decline. A text is declined when it first comes."""
+        """Return each shard's Opening with all that the page needs, or None to decline.
+
+        A new text is always declined.
+        """
         if request.metadata_only or request.debug or request.written or request.exact_numbers or request.is_long:
             return None
         for shard in shards:
@@ -219,7 +224,7 @@ class _Run:
         return True
 
     def openings(self) -> list[Opening]:
-        """Drop the matches that those of these shards alone push off the page, and read the documents of the rest."""
+        """Return the openings with their results. Matches beyond the page in the merged order are dropped unread."""
         openings = [opening for *_, opening in self._matched]
         first_keys = sorted(chain.from_iterable([opening.batch.keys for opening in openings]))[: self._depth]
         for snapshot, (database, entries, selection, opening) in zip(self._snapshots, self._matched, strict=True):

@@ -1,7 +1,8 @@
-"""Scores the words and vectors of a shard's index as one index of all documents would, with the help of `Totals`.
+"""Scores full-text and vector matches on one shard as a single index of all documents would score them.
 
-Totals are named by fields' names, because a field has another number in each shard. A shard whose index lacks a field
-adds nothing to its totals, which is right.
+A score depends on statistics of the whole index, such as how many entries have a word. The subclasses here take those
+from `Totals` (`totals.py`), which sums them over all shards. A total is named after its field's name, because a field
+has a different number in each shard. A shard whose index lacks the field correctly contributes nothing.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Statistics:
         self._name_count = 0
 
     def enter(self, place: str) -> None:
-        """Begin a part of the query, which has the same name in all shards."""
+        """Begin a part of the query. `place` identifies it on all shards, and prefixes the names of its totals."""
         self._place = place
         self._name_count = 0
 
@@ -146,7 +147,10 @@ class ShardVectors(Vectors):
         self._statistics = statistics
 
     def _scores_in(self, name: str, field: VectorField, *search: Any) -> dict[int, float]:
-        """The first vector of a shard sets the dimensions of its field. Those that most entries have count."""
+        """Search this shard's vectors only if they have the dimensions that most entries of all shards have.
+
+        Shards can differ, because each takes the dimensions of a field from the first vector that it indexes.
+        """
         shapes = self._statistics.totals.gather(f"dimensions {name}", [(field.dimensions, field.entries)])
         if shapes is None:
             with suppress(InvalidQuery):  # the next round raises it, if this shard counts
@@ -245,7 +249,7 @@ class ShardLikeness(Likeness):
         for number, name in enumerate(names):
             candidates = more_like_this.candidate_words(frequencies[name], options, stop_words)
             rated.add(number, candidates, self._statistics.spreads(name, candidates), frequencies[name])
-            self._statistics.lengths(name)  # now, which saves a round
+            self._statistics.lengths(name)  # Request these totals now, which saves a round.
         return [(names[number], token, weight) for number, token, weight in more_like_this.best_words(rated, options)]
 
     def _average_length(self) -> float:

@@ -1,8 +1,9 @@
-"""Numbers and lists about the indexes of all shards, such as the number of entries that have a word.
+"""Sums and lists over the indexes of all shards, such as the number of entries that have a word.
 
-A shard cannot know in advance which totals a query needs, so it runs the query and notes its share of each total that
-it misses. The orchestrator adds the shares up and runs the query again, until no shard has a new share. Most queries
-need none, and run once. A total that depends on another one takes a further round.
+A shard cannot know in advance which *totals* a query needs. So it runs the query, and records its own *share* of each
+total that it uses. The orchestrator adds up the shares and runs the query again with those totals, until no shard has a
+new share. Each such run is a *round*. Most queries need no totals, and run once. A total that depends on another one
+takes a further round.
 """
 
 from __future__ import annotations
@@ -14,7 +15,8 @@ from typing import Any, Final
 Shares = dict[str, Any]  # numbers and lists, by the names of their totals
 OPTIONAL: Final = "?"  # begins the name of a total that is used only together with others, and causes no further round
 _ASKED: Final = "asked for "  # begins the name of a total that asks all shards for a fact
-# moreLikeThis() with a sorter and hybrid() needs 6, and a fact 3 more, unless writes keep bringing new words.
+# moreLikeThis() with a sorter and hybrid() needs 6 rounds, and asking for a fact adds 3. More are needed only if writes
+# keep bringing new words.
 ROUNDS_MAX: Final = 11
 
 
