@@ -18,7 +18,7 @@ import pynori
 
 
 def codes(text: str) -> str:
-    """The bytes of a text, as numbers of C's type `char`."""
+    """Return the UTF-8 bytes of a string as a list of values of C's signed `char`, with commas between them."""
     return ",".join(str(byte if byte < 128 else byte - 256) for byte in text.encode())
 
 
@@ -27,7 +27,7 @@ def include_flags() -> list[str]:
 
 
 def compile_flags() -> list[str]:
-    """The folders of the headers, and the paths that pynori_start needs."""
+    """Return the compiler flags: the folders of the headers, and macros with the paths that pynori_start needs."""
     folders = dict.fromkeys(str(Path(str(each.__file__)).resolve().parent.parent) for each in (pynori, pynori_core))
     return [
         *include_flags(),
@@ -37,7 +37,9 @@ def compile_flags() -> list[str]:
 
 
 def link_flags() -> list[str]:
-    """The flags for the interpreter's library. Raises: FileNotFoundError, when this Python was installed without it."""
+    """Return the flags that link the interpreter's library. Raises FileNotFoundError if this Python lacks that
+    library.
+    """
     settings = sysconfig.get_config_vars()
     name = f"python{settings['LDVERSION']}"
     shared = bool(settings.get("Py_ENABLE_SHARED"))

@@ -1,4 +1,9 @@
-"""Backs up the database of a folder, in the process that holds it."""
+"""Backs up an embedded database. This runs in the *holder*, the process that has the database's files open.
+
+`pynori/backup/` writes the backup, and this module supplies its `Source`. An ordinary folder keeps its index
+definitions and its configuration in files of its own (`_FolderSource`). A folder in the data directory of a stopped
+server has its record, identities and compare-exchange values in that server's cluster state (`_StoppedSource`).
+"""
 
 from __future__ import annotations
 
@@ -42,7 +47,10 @@ class Held(Protocol):
 
 
 def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summary:
-    """key: of the database. asked: the JSON of a BackupOrder. Blocks."""
+    """Write one backup, and return its summary. This blocks.
+
+    `asked` is the JSON of a BackupOrder. `key` is the key of the database, or None.
+    """
     order = msgspec.json.decode(asked, type=BackupOrder)
     destination = Folder(order.place) if isinstance(order.place, str) else Bucket(order.place)
     with ExitStack() as stack:
@@ -60,6 +68,7 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
 
 
 def _state_of(data: Path, key: Key | None) -> Store:
+    """Open the cluster state in the data directory of a stopped server."""
     if not (data / "System").is_dir():
         raise OperationFailed(f"{data} has no folder System, which contains the database record")
     try:
@@ -69,6 +78,8 @@ def _state_of(data: Path, key: Key | None) -> Store:
 
 
 class _FolderSource(Source):
+    """A database in a folder of its own. Its record is assembled from the folder's definitions and configuration."""
+
     def __init__(self, held: Held, directory: Path, key: Key | None) -> None:
         super().__init__(held.name, held.id, NODE_TAG, key, held.snapshot, directory / INDEXES)
         self._held = held
@@ -86,7 +97,7 @@ class _FolderSource(Source):
 
 
 class _StoppedSource(_FolderSource):
-    """A database in the data directory of a stopped server, with what the cluster's state there has of it."""
+    """A database in the data directory of a stopped server. Its record and values come from the cluster state there."""
 
     def __init__(self, held: Held, directory: Path, key: Key | None, state: Store) -> None:
         super().__init__(held, directory, key)
@@ -101,7 +112,7 @@ class _StoppedSource(_FolderSource):
     @contextmanager
     def moment(self) -> Iterator[Moment]:
         with closing(self._state.dump()) as agreed, closing(self.snapshot()) as snapshot:
-            if self._record is None:  # a deletion has kept the files
+            if self._record is None:  # The database was deleted from the server, but its files were kept.
                 yield Moment(snapshot, SystemClock().now(), {})
                 return
             group, applied = group_id(self._record), self._held.store.position(POSITION)

@@ -1,4 +1,9 @@
-"""Messages between the holder of a folder and a process that has joined it. PROTOCOL.md describes them."""
+"""The connection between two processes that share a database's folder.
+
+The first process to open a folder is its *holder*, and has the files open (`holder.py`). Others *join* it, and send
+their calls over a Unix socket in the folder (`joined.py`). Each message is its size followed by MessagePack.
+PROTOCOL.md describes the messages.
+"""
 
 from __future__ import annotations
 
@@ -22,6 +27,7 @@ SENT_AS: dict[type, type[msgspec.Struct]] = {
 
 
 def _fields_of(value: Any) -> list[Any]:
+    """Encode an object of the engine as the list of fields from which the receiver builds its type in SENT_AS."""
     if type(value) not in SENT_AS:
         raise TypeError(f"the type {type(value).__name__} is not supported")
     return [getattr(value, name) for name in SENT_AS[type(value)].__struct_fields__]
@@ -35,7 +41,7 @@ class Channel:
 
     def __init__(self, connection: socket.socket) -> None:
         self.connection = connection
-        self.is_reserved = False  # for a snapshot
+        self.is_reserved = False  # True while a snapshot has this connection to itself.
 
     @property
     def is_closed(self) -> bool:
@@ -47,12 +53,12 @@ class Channel:
     __del__ = close
 
     def shut(self, how: int) -> None:
-        """End the reads or writes of another thread."""
+        """Shut the socket down, which interrupts the reads or writes of another thread."""
         with contextlib.suppress(OSError):
             self.connection.shutdown(how)
 
     def send(self, *message: object) -> None:
-        """Raises: InvalidArgument; nothing is sent then."""
+        """Send one message. Raises InvalidArgument, without sending anything, if a value cannot be encoded."""
         try:
             data = _encode(message)
         except (TypeError, ValueError, OverflowError, msgspec.EncodeError) as error:
@@ -75,7 +81,11 @@ class Channel:
         return data
 
     def call(self, name: str, *arguments: object, pieces: Iterable[bytes] = ()) -> Any:
-        """Raises: the holder's error. A call that is interrupted closes the channel, for its answer may still come."""
+        """Call a method of the holder, and return its result or raise its error. `pieces` are sent after the call.
+
+        If the call is interrupted, the channel is closed, because its response could otherwise be taken for that of the
+        next call.
+        """
         try:
             self.send(name, arguments)
             for piece in pieces:

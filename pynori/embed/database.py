@@ -1,4 +1,8 @@
-"""Opens a database in memory or in a folder. `pynori.api.database` has what it can do."""
+"""Opens an embedded database, in memory or in a folder. `pynori/api/database.py` has the methods that it offers.
+
+A database in memory gets the backend `Held`, which calls the engine directly. For a folder, `joined.open_folder`
+decides whether this process opens the files itself or joins a process that already has.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ __all__ = ["MEMORY", "NODE_TAG", "EmbeddedBatch", "EmbeddedDatabase", "make_stor
 
 
 def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) -> EmbeddedDatabase:
-    """See `pynori.open`."""
+    """Open a database in a folder or in memory. `pynori.open` describes the arguments."""
     text, options = os.fspath(path), Options(**keywords)
     if text == MEMORY or (text == ":memory:" and not os.path.lexists(text)):
         return EmbeddedDatabase(make_store(None), None, options)
@@ -54,7 +58,7 @@ class EmbeddedBatch(Batch):
 
 
 class EmbeddedDatabase(Database):
-    """A database without a server. directory: None for one in memory."""
+    """A database without a server. `directory` is None if it is in memory."""
 
     def __init__(self, store: DocumentStore | Backend, directory: Path | None, options: Options | None = None) -> None:
         options = options or Options()

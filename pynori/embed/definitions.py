@@ -1,8 +1,14 @@
-"""The index definitions of an embedded database: a small record that the cluster's own commands change.
+"""Stores the index definitions and the configuration of an embedded database.
 
-A folder keeps it in `indexes.json`, and the indexes below `Indexes`. A folder in the data directory of a stopped server
-uses that server's indexes, each of which knows its definition. The configuration of the other parts is stored
-beside it, in `configuration.json`.
+A server keeps both in the database record, which is part of the cluster's state. A folder has two files instead:
+`indexes.json` for the definitions, and `configuration.json` for expiration, revisions and the like. The files of the
+indexes themselves are below `Indexes`.
+
+Definitions are changed by the cluster's own commands, which `_Change` runs against a minimal imitation of a record. The
+rules are thus the same as on a server.
+
+A folder in the data directory of a stopped server has no `indexes.json`. It uses that server's indexes, and reads each
+definition from the files of its index.
 """
 
 from __future__ import annotations
@@ -34,12 +40,16 @@ Table = dict[str, dict[str, Any]]
 
 
 class Saved(msgspec.Struct, rename="pascal"):
+    """The content of `indexes.json`."""
+
     format: int
     indexes: Table = {}
     auto_indexes: Table = {}
 
 
 class Configured(msgspec.Struct, rename="pascal"):
+    """The content of `configuration.json`."""
+
     format: int
     record: dict[str, dict[str, Any] | list[dict[str, Any]]]
 
@@ -48,7 +58,7 @@ Stored = TypeVar("Stored", Saved, Configured)
 
 
 class _Change:
-    """The record as one command sees it."""
+    """Presents the saved definitions to one of the cluster's commands as a database record, and takes its changes."""
 
     def __init__(self, saved: Saved) -> None:
         self.tables: Mapping[str, Any] = {
@@ -64,7 +74,10 @@ class _Change:
 
 
 class FolderDefinitions:
-    """directory: of the database; None: in memory. Raises: Corrupt, StorageFailed."""
+    """The index definitions of the database in `directory`, or of one in memory if that is None.
+
+    Raises Corrupt or StorageFailed if their file cannot be read or written.
+    """
 
     def __init__(self, directory: Path | None, database_id: str, key: Key | None = None) -> None:
         self._key = key
@@ -82,9 +95,10 @@ class FolderDefinitions:
                 self._learn_from(IndexFolders(self.index_directory, database_id, key))
 
     def _learn_from(self, folders: IndexFolders) -> None:
+        """Read the definitions from the files of a stopped server's indexes. Of two with one name, the newer counts."""
         owners = []
         for path in folders.entries():
-            with contextlib.suppress(EngineError):  # the server builds it anew
+            with contextlib.suppress(EngineError):  # Skip a damaged index, which the server will rebuild.
                 store, owner = folders.open(path)
                 store.close()
                 owners.append(owner)
@@ -104,6 +118,7 @@ class FolderDefinitions:
         return {}
 
     async def change_indexes(self, command: str, fields: Mapping[str, Any], version: int = 1) -> tuple[int, Any]:
+        """Run one of COMMANDS and save the definitions. Return 0 in place of a raft index, and the command's result."""
         change = _Change(self._saved)
         result = COMMANDS[command](change, fields, 0)
         saved = Saved(FORMAT, change.tables["Indexes"], change.tables["AutoIndexes"])
@@ -118,18 +133,18 @@ class FolderDefinitions:
 
 
 def data_directory_of(directory: Path) -> Path | None:
-    """The data directory of the server among whose databases a folder lies."""
+    """Return the server's data directory if this folder is one of a server's databases, and otherwise None."""
     is_of_server = directory.parent.name == "Databases" and directory.parent.with_name("PYNORI").exists()
     return directory.parent.parent if is_of_server else None
 
 
 def save_definitions(directory: Path, static: Table, automatic: Table, key: Key | None) -> None:
-    """Give a folder that nobody has open its definitions."""
+    """Write the index definitions of a folder that no process has open."""
     _write(directory / DEFINITIONS, Saved(FORMAT, static, automatic), key)
 
 
 def read_configuration(directory: Path | None, key: Key | None) -> dict[str, Any]:
-    """The fields of a database record that a folder has. Raises: Corrupt, StorageFailed."""
+    """Return the fields of a database record that are stored in a folder. Raises Corrupt or StorageFailed."""
     if directory is None or not (directory / CONFIGURATION).exists():
         return {}
     return _read(directory / CONFIGURATION, key, Configured, "configure the database").record

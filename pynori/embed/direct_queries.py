@@ -1,7 +1,8 @@
 """Runs prepared queries of an embedded database directly in the calling thread.
 
-Other queries are planned on the database's event loop. Staying in the caller's thread saves the switch to that loop
-and back, which costs more than a small query.
+A *prepared query* is one whose *shape*, its text without the literals, has been seen before, so that its plan can be
+reused (`pynori/queries/prepared/`). Other queries are planned on the database's event loop. Staying in the caller's
+thread saves the switch to that loop and back, which costs more than a small query.
 """
 
 from __future__ import annotations

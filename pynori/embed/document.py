@@ -1,4 +1,4 @@
-"""The names of `pynori.api.document`, where they were first released."""
+"""Re-exports the names of `pynori.api.document`, because earlier releases had them in this module."""
 
 from pynori.api.document import METADATA, OWN_METADATA, Document, GreatNumber, decode, encode
 

@@ -1,4 +1,9 @@
-"""Imports and exports of a folder that no program has open."""
+"""Imports a dump into the database in a folder, or exports one from it, while no other program has the folder open.
+
+`pynori/dumps/` does the work, and needs a `Database` on an event loop, as in a server. `OpenFolder` provides both for
+the duration of the import or export. `_FolderTarget` stores the imported configuration and subscriptions in the
+folder's `configuration.json`.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +60,7 @@ class OpenFolder:
         store = open_store(directory, create, key)
         database = Database(store, directory, directory.name, DatabaseOptions(key=key), SystemClock())
         self._opened.push_async_callback(database.close)
-        await database.tombstones.stop()  # a folder keeps them for `changes` and `watch`
+        await database.tombstones.stop()  # A folder keeps all tombstones, for `changes` and `watch`.
         self._schemas = DatabaseSchemas(database)
         self._opened.push_async_callback(self._schemas.close)
         await self._opened.enter_async_context(database.contents.unswept())
@@ -69,17 +74,19 @@ class OpenFolder:
         return indexes
 
     def on_loop(self, work: Callable[[], Awaitable[Result]]) -> Result:
+        """Run `work` on the database's event loop, and wait for its result."""
+
         async def call() -> Result:
             return await work()
 
         return self._thread.run(call())
 
     def import_dump(self, file: IO[bytes], options: DumpOptions, result: DumpResult) -> None:
-        """Once for each opening."""
+        """Import a dump. Call it at most once for each `OpenFolder`, because it opens the indexes."""
         target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database, options.is_restore)
         self.on_loop(self._follow_schemas)
         run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
-        self.on_loop(self._follow_schemas)  # the dump may have brought others
+        self.on_loop(self._follow_schemas)  # The dump may have brought new schemas.
 
     async def _follow_schemas(self) -> None:
         self._schemas.follow(read_configuration(self._directory, self.database.options.key))
@@ -104,7 +111,10 @@ class OpenFolder:
 
 
 class _FolderTarget(CatalogTarget):
-    """A folder also keeps the configuration of revisions, expiration and time series, unless a server does that."""
+    """Stores the indexes, the configuration and the subscriptions of a dump in a folder.
+
+    If the folder belongs to a server, the last two are refused, because that server stores them.
+    """
 
     def __init__(self, indexes: Indexes, directory: Path, database: Database, is_restore: bool) -> None:
         super().__init__(indexes)
@@ -136,7 +146,9 @@ class _FolderTarget(CatalogTarget):
 
 @contextmanager
 def opened_folder(directory: Path, create: bool, key: Key | None = None) -> Iterator[OpenFolder]:
-    """key: of the database. Raises: PynoriError."""
+    """Open the database in a folder, and close it when the block ends. `key` is its encryption key. Raises
+    PynoriError.
+    """
     opened = AsyncExitStack()
     with closing(LoopThread("dumps", asyncio.SelectorEventLoop())) as thread:
         try:
@@ -152,6 +164,6 @@ def opened_folder(directory: Path, create: bool, key: Key | None = None) -> Iter
 def import_into_folder(
     directory: Path, file: IO[bytes], options: DumpOptions, result: DumpResult, key: Key | None = None
 ) -> None:
-    """Creates the database unless the folder has one. Blocks. Raises: PynoriError."""
+    """Import a dump into a folder, and create the database if there is none. This blocks, and raises PynoriError."""
     with opened_folder(directory, True, key) as folder:
         folder.import_dump(file, options, result)

@@ -1,6 +1,15 @@
-"""The backend of an embedded database in the process that has its files open. It calls the engine directly.
+"""The backend of an embedded database in the process that has its files open, which is said to *hold* them.
 
-Indexes and the query service are loaded at the first query.
+`Held` implements `api/backend.py` by calling the engine directly, in the caller's thread. Its subclass in `holder.py`
+also serves other processes on the same folder.
+
+So that opening a database stays quick, everything else is imported and started at its first use:
+
+- the *parts*, such as expiration and revisions, which run on an event loop in a thread (`parts.py`);
+- the indexes and the query service (`queries.py`);
+- the checks of unique fields (`unique_writes.py`).
+
+Code that waits for the next commit, such as a watch, registers a callback that is called a *sleeper*.
 """
 
 from __future__ import annotations
@@ -48,7 +57,7 @@ if TYPE_CHECKING:
     from pynori.embed.unique_writes import UniqueWriter
 
 with contextlib.suppress(RuntimeError):
-    # Queries need it, and it cannot be imported any more once the main thread has ended.
+    # Queries need this module, and it cannot be imported any more once the main thread has ended.
     import concurrent.futures.thread  # noqa: F401
 
 CLOSED = "the database is closed, or was opened before a fork"
@@ -67,7 +76,8 @@ class Held(Backend):
         self.id = format_database_id(store.database_id)
         self.store = store
         self.key = options.database_key
-        self._directory = None if directory is None else directory.resolve()  # the program may change its folder
+        # Keep an absolute path, since the program may change its working directory.
+        self._directory = None if directory is None else directory.resolve()
         self.name = "memory" if self._directory is None else self._directory.name
         self.location = str(self._directory or MEMORY)
         self._options = options
@@ -75,7 +85,8 @@ class Held(Backend):
         self._writer = DocumentWriter(store)
         self._ids = NewIds(store, self._writer)
         self._process_id = os.getpid()
-        self._lock = threading.RLock()  # guards _snapshots, _closing and _sleepers; a signal handler may write
+        # Guards _snapshots, _closing and _sleepers. It is reentrant because a signal handler may write.
+        self._lock = threading.RLock()
         self._snapshots: WeakSet[DocumentSnapshot] = WeakSet()
         self._closing = False
         self._loading = threading.RLock()  # guards _parts, _queries and the change of _unique
@@ -120,7 +131,7 @@ class Held(Backend):
                     forget_texts()
                 return
             except Busy:
-                # Another thread reads. New reads are refused by now, so this ends.
+                # Another thread is still reading. New reads are refused by now, so the wait will end.
                 threads.sleep(limits.CLOSE_POLL_MS)
 
     def release(self) -> None:
@@ -191,7 +202,7 @@ class Held(Backend):
             if not self._closing:
                 self._snapshots.add(snapshot)
                 return snapshot
-        snapshot.close()  # `close` has its list of snapshots already
+        snapshot.close()  # The database is closing, and `close` has already taken its list of snapshots.
         return snapshot
 
     @property
@@ -250,6 +261,9 @@ class Held(Backend):
         return Transaction(checks=checks, is_native=True)
 
     def put(self, command: Command) -> CommandResult:
+        """Write one document. This fast path builds no `Transaction`, unless unique fields require the general
+        `write`.
+        """
         rules, unique_writes = self._unique, self._unique_writes
         if rules is None or (rules and unique_writes is None):
             return self.write(Transaction([command]))[0]
@@ -300,12 +314,14 @@ class Held(Backend):
         self._wake()
 
     def _after_commit(self, sleeper: Callable[[], object]) -> None:
-        if self.is_forked:  # another thread may have held the lock
+        """Register a function to be called once, after the next commit."""
+        if self.is_forked:  # Another thread may have held the lock at the time of the fork.
             raise DatabaseClosed(CLOSED)
         with self._lock:
             self._sleepers.add(sleeper)
 
     def _wake(self) -> None:
+        """Call the functions that wait for a commit, and forget them."""
         if not self._sleepers:
             return
         with self._lock:
@@ -378,6 +394,7 @@ class Held(Backend):
             return {}
 
     def _may_declare_unique(self) -> bool:
+        """Return False if the folder certainly has no unique index. An encrypted file of definitions may have one."""
         if self._directory is None:
             return False
         try:
@@ -391,6 +408,7 @@ class Held(Backend):
         declare(self, collection, fields)
 
     def loaded_queries(self) -> EmbeddedQueries:
+        """Return the query service with its indexes. The first call starts it."""
         self._check_open()  # the child of a fork must not wait for the lock
         if (queries := self._queries) is not None:
             return queries
@@ -408,7 +426,9 @@ class Held(Backend):
         return self._parts is not None
 
     def parts(self) -> EmbeddedParts:
-        """Expiration, revisions and the other parts that a server's database has too. The first call starts them."""
+        """Return the background parts, such as expiration and revisions, which a server has too. The first call starts
+        them.
+        """
         self._check_open()
         with self._loading:
             self._check_open()

@@ -1,4 +1,14 @@
-"""The holder of a folder answers the processes that have joined it, each connection in a thread of its own."""
+"""Serves the other processes that have opened the same folder.
+
+Only one process can have a database's files open. It is the folder's *holder*, and listens on a Unix socket in the
+folder. The other processes *join* it and send their calls there (`joined.py`). Each connection is served by a `Guest`,
+in a thread of its own.
+
+When the holder ends, a joined process takes its place, and unanswered calls are sent again. A write must then not be
+applied twice. So each write names a *slot*, which no other running write has, and a random *number*. The holder stores
+the number under the slot in the same transaction as the write. A later holder that finds it there does not write again,
+and rebuilds the results from the documents. PROTOCOL.md has the details.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +40,8 @@ from pynori.runtime.scheduling import threads
 from pynori.runtime.system.imports import loaded
 from pynori.security.keys import check_value
 
-# Calls that the backend answers as they come, and those that `Guest` has.
+# The calls that a joined process may make, by the object that has the method: the backend, its `operations`, or the
+# `Guest`. COUNTED, below, has the calls that must not be applied twice.
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
     "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up", "declare_unique",
@@ -49,7 +60,9 @@ _asking_lock = threading.Lock()
 
 
 class Holder(Held):
-    """lock: that of the folder, which it keeps until its files are closed."""
+    """A `Held` that also serves other processes. It keeps `lock`, the lock on the folder, until its files are
+    closed.
+    """
 
     def __init__(self, store: DocumentStore, directory: Path, options: Options, lock: local_sockets.FileLock) -> None:
         super().__init__(store, directory, options)
@@ -60,7 +73,8 @@ class Holder(Held):
         try:
             self._listener = local_sockets.listen(self._socket_path)
             self._acceptor = threads.start("holder", self._accept)
-        except (OSError, RuntimeError):  # a file system without sockets, or a full one: others are refused
+        except (OSError, RuntimeError):
+            # The file system has no sockets, or is full. Work without a listener, so that other processes are refused.
             self._stopping.set()
             lock.close()
 
@@ -71,14 +85,20 @@ class Holder(Held):
             self._folder_lock.close()
 
     def release(self) -> None:
-        """The program may still wait for those who need it. Then it serves to its last moment, as if it were killed."""
+        """Stop the background work when the program ends, unless it has child processes or connected guests.
+
+        The program may still wait for those, and they need the holder. It then serves until the process exits, which
+        looks to them as if it had been killed.
+        """
         active_children = loaded("multiprocessing", "active_children")
         children = active_children() if active_children else []
         if not children and not any(thread.is_alive() for thread in self._guests.copy().values()):
             super().release()
 
     def _stop_background(self) -> None:
-        """Let the running calls end. Their processes then wait until the folder is free."""
+        """Stop accepting calls, and give the running ones time to end. The other processes then wait until the folder
+        is free.
+        """
         if not self._stopping.is_set():
             self._stopping.set()
             with contextlib.suppress(OSError):
@@ -101,12 +121,12 @@ class Holder(Held):
                 channel = Channel(local_sockets.accept(self._listener))
                 self._guests = {each: thread for each, thread in self._guests.items() if thread.is_alive()}
                 self._guests[channel] = threads.start("guest", Guest(self, channel).serve)
-            except (OSError, RuntimeError):  # it stops, or the process lacks descriptors or threads
+            except (OSError, RuntimeError):  # The holder is stopping, or the process lacks descriptors or threads.
                 self._stopping.wait(limits.JOIN_POLL_MS / 1_000)
 
 
 class Guest:
-    """Answers one connection."""
+    """Serves the calls of one connection from a joined process, and keeps that connection's snapshot and scans."""
 
     def __init__(self, held: Held, channel: Channel) -> None:
         self._held = held
@@ -170,7 +190,10 @@ class Guest:
                 cancellation.cancel()
 
     def put_attachment(self, id: str, name: str, content_type: str) -> None:
-        """The pieces follow the call, up to an empty one."""
+        """Store an attachment whose content follows the call as messages, up to an empty one.
+
+        After a failure, the remaining messages are still read, so that the connection stays usable.
+        """
         pieces = iter(lambda: self._channel.receive()[0], b"")
         try:
             self._held.operations.put_attachment(id, name, content_type, lambda: pieces)
@@ -182,9 +205,9 @@ class Guest:
         return msgspec.json.encode(self._held.changes_after(position, collection, wait_ms))
 
     def become_worker(self) -> None:
-        """After the response, the connection speaks the protocol of subscriptions."""
+        """Respond, and then hand this connection over to the subscriptions, whose protocol it speaks from then on."""
         parts = self._held.parts()
-        self._held.operations.subscriptions(" ")  # raises where there can be none
+        self._held.operations.subscriptions(" ")  # Raise now if the folder cannot have subscriptions.
         self._channel.send(None, None)
         parts.serve_worker(local_sockets.take_over(self._channel.connection))
         raise ConnectionAbortedError
@@ -201,7 +224,7 @@ class Guest:
         return number
 
     def scan_on(self, number: int) -> list[Any]:
-        """The next items of a scan. It ends when there are none."""
+        """Return the next items of a scan. An empty list means that the scan has ended and is closed."""
         found, size_bytes = [], 0
         for each in islice(self._scans[number], limits.SCAN_DOCUMENTS_STEP):
             found.append(each)
@@ -219,12 +242,14 @@ def _is_done(held: Held, slot: int, number: int) -> bool:
 
 
 def _numbered(held: Held, batch: Batch, slot: int, number: int) -> Batch:
+    """Add to a batch the commands that record the write's number, and the last etag before it, under its slot."""
     batch.set_position(f"joined/{slot}", number)
     batch.set_position(f"joined/{slot}/etag", held.store.last_etag)
     return batch
 
 
 def write_once(held: Held, commands: list[Any], slot: int, number: int) -> Sequence[Written]:
+    """Write some commands, unless an earlier holder has already made the write with this slot and number."""
     return _write_guarded(held, commands, {}, slot, number)
 
 
@@ -248,14 +273,15 @@ def _add_to_counter(held: Held, id: str, name: str, delta: int, slot: int, numbe
     return held.operations.add_to_counter(id, name, delta, _numbered(held, Batch(), slot, number))
 
 
-# The calls that must count once. Their last arguments are a slot and a number.
+# The calls that must be applied exactly once, even if they are sent again. Their last arguments are a slot and a
+# number.
 COUNTED: dict[str, Callable[..., Any]] = {
     "write": write_once, "write_guarded": _write_guarded, "increment": _increment, "add_to_counter": _add_to_counter,
 }  # fmt: skip
 
 
 def _results_again(held: Held, commands: list[Command], etag: int) -> list[Written]:
-    """etag: the last one before the commands were written."""
+    """Rebuild the results of a write that an earlier holder has made. `etag` is the last etag before that write."""
     results: list[Written] = []
     with contextlib.closing(held.snapshot()) as snapshot:
         deleted = {folded(each.id) for each in snapshot.items_since(etag) if each.kind == "TOMBSTONE"}

@@ -1,7 +1,10 @@
-"""New ids of an embedded database, such as `products/1-A`.
+"""Generates the ids of new documents in an embedded database, such as `products/1-A`.
 
-Numbers are reserved on disk in ranges, at the position that a server's HiLo reads too. So none comes twice, also after
-a deletion or a crash. A close gives back the rest of each range.
+Numbers are reserved in ranges. The end of each range is stored in the database before any of its numbers is used, in a
+position that a server's HiLo generator reads too. So no number is given out twice, even after a deletion or a crash.
+Closing the database gives back the unused rest of each range.
+
+A *tag* is the prefix of the ids without its slash, in lower case.
 """
 
 from __future__ import annotations
@@ -19,7 +22,11 @@ from pynori.errors import with_our_errors
 
 
 class NewIds:
-    """Any thread may take ids."""
+    """The id ranges of one database. Any thread may take ids.
+
+    `head`, `list_by_prefix`, `load` and `conflict_count` are there for `are_free` and `free_from`, which read documents
+    through this object.
+    """
 
     def __init__(self, store: DocumentStore, writer: DocumentWriter) -> None:
         self._store = store
@@ -36,6 +43,9 @@ class NewIds:
 
     @with_our_errors
     def take(self, prefix: str, count: int) -> list[str]:
+        """Return `count` new ids with consecutive numbers, skipping ids under which users have stored documents by
+        hand.
+        """
         if not count:
             return []
         tag = prefix[:-1].lower()
@@ -60,6 +70,9 @@ class NewIds:
         return self._reader.load(list(ids), [], metadata_only)
 
     def _stored_number(self, tag: str) -> int:
+        """Return the highest number that is reserved for a tag, by an embedded database or by a server's HiLo
+        document.
+        """
         of_server = self._reader.get(ID_PREFIX + tag)
         number = None if of_server is None else of_server.body.get("Max")
         return max(self._store.position(POSITION_PREFIX + tag), number if isinstance(number, int) else 0)
@@ -72,6 +85,7 @@ class NewIds:
                 self._note({tag: given for tag, (given, _) in ranges.items()})
 
     def _note(self, numbers: dict[str, int]) -> None:
+        """Store the highest reserved number of each tag."""
         batch = Batch()
         for tag, number in numbers.items():
             batch.set_position(POSITION_PREFIX + tag, number)

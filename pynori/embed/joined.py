@@ -1,4 +1,13 @@
-"""The backend of a process that shares a folder with its holder, and becomes the holder when that one has ended."""
+"""The backend of a process that shares a folder with another process.
+
+Only one process can have a database's files open: the folder's *holder* (`holder.py`). `open_folder` makes this process
+the holder if it gets the folder's lock. Otherwise it *joins* the holder, and `Joined` forwards each call over a Unix
+socket.
+
+When the holder ends, the joined processes compete for the lock. The winner opens the files and serves its own calls
+from then on, and the others connect to it. Unanswered calls are sent again. Each write therefore carries a slot and a
+random number, by which the next holder recognizes one that is already stored (`Joined._once`).
+"""
 
 from __future__ import annotations
 
@@ -56,7 +65,7 @@ _now_ms = SystemClock().monotonic_ms
 
 
 def open_folder(directory: Path, options: Options) -> Backend:
-    """Hold a folder, or join its holder. Raises: as `pynori.open`."""
+    """Open the files of a folder, or join the process that has them open. Raises the errors of `pynori.open`."""
     with _disk_errors(directory):
         if options.create and not directory.parent.exists():
             missing = [each for each in directory.resolve().parents if not each.exists()]
@@ -64,7 +73,7 @@ def open_folder(directory: Path, options: Options) -> Backend:
             for each in missing:
                 sync_directory(each.parent)
         if options.join and options.create and not directory.exists():
-            directory.mkdir(0o700, exist_ok=True)  # for its lock decides who makes the database
+            directory.mkdir(0o700, exist_ok=True)  # The folder's lock decides which process creates the database.
             sync_directory(directory.resolve().parent)
         if not options.join or not directory.is_dir():
             return Held(open_store(directory, options.create, options.database_key), directory, options)
@@ -83,7 +92,11 @@ def _disk_errors(directory: Path) -> Iterator[None]:
 
 
 def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[Held | Channel, str]:
-    """The open files or a channel to their holder, and the id of the database. Raises: DatabaseInUse, OSError."""
+    """Become the folder's holder, or connect to its holder. Return the backend or the channel, and the database's id.
+
+    While a holder is starting or ending, neither works, so this retries until the timeout. Raises DatabaseInUse or
+    OSError.
+    """
     deadline_ms = _now_ms() + options.timeout_ms
     while _now_ms() < deadline_ms:
         if (lock := local_sockets.FileLock.take(directory)) is not None:
@@ -104,13 +117,14 @@ def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[H
 
 
 def _hold(directory: Path, options: Options, create: bool, lock: local_sockets.FileLock) -> Holder:
+    """Open the files of a folder whose lock this process has taken. The lock is released if that fails."""
     deadline_ms = _now_ms() + limits.HOLDER_GRACE_MS
     try:
         while True:
             try:
                 return Holder(open_store(directory, create, options.database_key), directory, options, lock)
             except DatabaseInUse:
-                # A killed holder loses its locks one after the other.
+                # A killed holder releases its locks one after the other, so the engine's lock may outlast the folder's.
                 if _now_ms() > deadline_ms:
                     raise
                 threads.sleep(limits.JOIN_POLL_MS)
@@ -120,6 +134,9 @@ def _hold(directory: Path, options: Options, create: bool, lock: local_sockets.F
 
 
 def _silent(directory: Path, options: Options) -> str:
+    """Return the error message for a holder that does not respond. It names the holder if the engine's lock
+    file does.
+    """
     holder = "another process"
     with contextlib.suppress(OSError):
         holder = (directory / "lock").read_text(errors="replace").strip("\0\n ") or holder
@@ -127,7 +144,10 @@ def _silent(directory: Path, options: Options) -> str:
 
 
 class Joined(Backend):
-    """Each thread that calls has a channel of its own. A call whose holder ends goes to the next holder."""
+    """Forwards calls to the folder's holder, until this process becomes the holder itself.
+
+    Each running call has a channel of its own. If the holder ends during a call, the call is sent to the next holder.
+    """
 
     def __init__(self, directory: Path, options: Options, channel: Channel | None, id: str) -> None:
         super().__init__()
@@ -143,7 +163,8 @@ class Joined(Backend):
         self._idle: IdlePool[Channel] = IdlePool()
         if channel is not None:
             self._idle.put(channel)
-        self._slots: IdlePool[tuple[int, local_sockets.FileLock]] = IdlePool()  # that no write uses now
+        # The slots that this process has locked and that no write is using now.
+        self._slots: IdlePool[tuple[int, local_sockets.FileLock]] = IdlePool()
         self._snapshots: SharedWeakSet[JoinedSnapshot] = SharedWeakSet()
 
     def close(self) -> None:
@@ -167,6 +188,9 @@ class Joined(Backend):
             raise DatabaseClosed(CLOSED)
 
     def _way(self) -> Held | Channel:
+        """Return how to make a call: this process's own backend if it is the holder, and otherwise a channel to the
+        holder.
+        """
         self._check_open()
         if self._held is not None:
             return self._held
@@ -186,7 +210,11 @@ class Joined(Backend):
             return found
 
     def _run(self, here: Callable[[Held], T], there: Callable[[Channel], T], more_ms: int = 0) -> T:
-        """more_ms: what the call may take beyond the timeout."""
+        """Make a call with `here` if this process is the holder, or with `there` over a channel. Retry if the holder
+        ends.
+
+        `more_ms` is how much longer than the timeout the call may take.
+        """
         for _ in range(limits.JOIN_TRIES_MAX):
             way = self._way()
             if isinstance(way, Held):
@@ -207,7 +235,7 @@ class Joined(Backend):
         raise DatabaseInUse(f"each process that held {self._directory} exited before it responded")
 
     def _call(self, kind: type[T], name: str, *arguments: Any, more_ms: int = 0) -> T:
-        """Call a method of the holder's backend. kind: of its result."""
+        """Call a method of the holder's backend by its name. `kind` is the type of its result."""
         return self._run(
             lambda held: getattr(held, name)(*arguments),
             lambda channel: msgspec.convert(channel.call(name, *arguments), kind),
@@ -239,7 +267,10 @@ class Joined(Backend):
         return ReceivedDocument(*found) if isinstance(found, list) else cast("Stored | None", found)
 
     def _once(self, name: str, *arguments: Any) -> Any:
-        """Make a call of COUNTED."""
+        """Make one of the calls in `holder.COUNTED`, which is applied only once even if it is sent to several holders.
+
+        Raises OutcomeNotKnown if the call may have arrived, and no holder has responded.
+        """
         self._check_open()
         number = int.from_bytes(SystemRand().random_bytes(7)) + 1
         slot, lock = self._slot()
@@ -267,7 +298,7 @@ class Joined(Backend):
             self._slots.put((slot, lock))
 
     def _slot(self) -> tuple[int, local_sockets.FileLock]:
-        """A number that no other write of any process has now."""
+        """Return a slot that no other write of any process is using, with the file lock that reserves it."""
         if (idle := self._slots.take()) is not None:
             return idle
         folder = self._directory / SLOTS
@@ -285,7 +316,9 @@ class Joined(Backend):
     def _resumed(
         self, scan: Scan[Any], begin: Callable[[], Scan[Any]], limit: int | None
     ) -> Generator[Stored, None, None]:
-        """A scan whose holder ends begins again with the next one, and passes over what it has given out."""
+        """Yield the documents of a scan. If the holder ends, scan again with the next one, skipping those already
+        yielded.
+        """
         given: set[str] = set()
         for tries_left in reversed(range(limits.JOIN_TRIES_MAX)):
             try:
@@ -405,7 +438,10 @@ class Joined(Backend):
 
 
 class _JoinedOperations:
-    """Those of the holder. Repeating one with the next holder is harmless, unless it is counted."""
+    """Forwards the methods of `Operations` to the holder.
+
+    Repeating them with the next holder is harmless, except for `add_to_counter`, which therefore uses `Joined._once`.
+    """
 
     def __init__(self, joined: Joined) -> None:
         self._joined = joined

@@ -1,4 +1,9 @@
-"""A snapshot in the holder of a folder, as a process that has joined reads it. It ends with that holder."""
+"""A snapshot of a database whose files another process has open.
+
+That process, the folder's *holder*, keeps the real snapshot for one connection (`Guest` in `holder.py`). This class
+forwards each read over that connection, and fetches scans in pages. The snapshot cannot move to another holder, so its
+reads raise DatabaseClosed once its holder has ended.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +21,10 @@ ENDED = "the snapshot is closed, the holder of the folder has exited, or the sna
 
 
 class JoinedSnapshot:
-    """Has the methods of the engine's DocumentSnapshot. channel: its own, on which the snapshot has begun."""
+    """Offers the methods of the engine's DocumentSnapshot.
+
+    `channel` is a connection that only this object uses, and on which `begin_snapshot` has been called.
+    """
 
     def __init__(self, channel: Channel) -> None:
         self._channel = channel
@@ -67,7 +75,10 @@ class JoinedSnapshot:
         return self._items(kind, self._call("begin_scan", name, arguments, keywords))
 
     def _items(self, kind: type[ReceivedDocument], number: int) -> Generator[ReceivedDocument, None, None]:
-        """A scan that has the snapshot to itself ends it by dropping it."""
+        """Yield the items of the holder's scan with this number, a page at a time.
+
+        If only the scan refers to this snapshot, dropping the scan closes the channel and so ends the snapshot.
+        """
         while part := self._call("scan_on", number):
             for fields in part:
                 if self._channel.is_closed:

@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 class LoopCall(Generic[T]):
-    """One thread waits for it. Any thread may wake that one."""
+    """The outcome of one task on an event loop. One thread waits for it, and any thread may wake that thread."""
 
     def __init__(self) -> None:
         self._ended_task: asyncio.Task[T] | None = None
@@ -35,7 +35,7 @@ class LoopCall(Generic[T]):
             self._wake_ups.get()
 
     def result(self) -> T:
-        """The result of an ended call. Raises: what it has raised; asyncio.CancelledError."""
+        """Return the result of the call, which must have ended. Raises its exception, or asyncio.CancelledError."""
         assert self._ended_task is not None, "the call has not ended"
         return self._ended_task.result()
 

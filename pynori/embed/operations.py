@@ -1,6 +1,11 @@
-"""Implements `Operations` for the process that has an embedded database's files open, with the server's code.
+"""Implements `Operations` for an embedded database, in the process that has its files open.
 
-Each imports what it needs, so that opening a database stays quick.
+`Operations` (in `api/backend.py`) is what a backend offers apart from reading and writing documents: changes by query,
+configuration, subscriptions, conflicts, the state of indexes, counters, attachments, revisions, time series and
+backups. The methods call the same code as a server's handlers. Those that need the database's event loop run there
+(`parts.py`).
+
+Each method imports the modules that it needs, so that opening a database stays quick.
 """
 
 from __future__ import annotations
@@ -41,6 +46,8 @@ PROBE_TEXT = "This is a test."
 
 
 class OpenFiles(Protocol):
+    """The members of the backend `Held` that the operations use."""
+
     store: DocumentStore
 
     @property
@@ -115,6 +122,7 @@ class HeldOperations:
 
     @with_our_errors
     def _extend(self, command: ExtensionCommand, batch: Batch | None = None) -> CommandResult:
+        """Write a command for a counter, an attachment or a time series, after those of `batch`. Return its result."""
         command.add(batch := Batch() if batch is None else batch)
         return self._held.execute(batch)[-1]
 
@@ -169,7 +177,7 @@ class HeldOperations:
                 return
             try:
                 vector = [float(each) for each in next(iter(self._options.embed([PROBE_TEXT])))]
-            except Exception:  # the query reports it
+            except Exception:  # The query that needs the model will report the error.
                 return
             path, key, known = self._directory / PROBE, self._options.database_key, None
             with suppress(OSError, PynoriError, msgspec.DecodeError):
@@ -293,7 +301,7 @@ def _is_alike(first: list[float], second: list[float]) -> bool:
 
 
 def restore_in_folder(backups: str, target: str, options: Options) -> None:
-    """See `pynori.restore`."""
+    """Restore the newest backup in `backups` to the new folder `target`. `pynori.restore` describes the arguments."""
     from pynori.backup.chains import restore_points
     from pynori.backup.destinations import destination_at
     from pynori.backup.order import RestoreOrder

@@ -1,7 +1,14 @@
-"""Runs the background parts of an embedded database, such as expiration, on an event loop in a thread of its own.
+"""Runs the background work of an embedded database on an event loop, in a thread of its own.
 
-It starts with the first call that needs it, or at the opening of a folder that has a configuration. The configuration
-is the part of a server's database record that `pynori.parts` follows; a folder keeps it in `configuration.json`.
+A *part* is one piece of that work, such as expiration or the cleaning of revisions (`pynori/parts/`). Each part follows
+some fields of the database record. A folder keeps those fields in `configuration.json`.
+
+`EmbeddedParts` is started by the first call that needs it, or when a folder with a configuration is opened. Other
+threads run work on its loop with `on_loop`.
+
+The program writes straight to the engine, and not through the loop, so neither side would notice the other's commits.
+`_tell_parts` wakes the parts after the program's writes, and `_tell_program` wakes the program's watches after those of
+the parts.
 """
 
 from __future__ import annotations
@@ -46,7 +53,10 @@ Wake = Callable[[], object]
 
 
 class EmbeddedParts:
-    """Any thread may call it. `database` and `parts` belong to the loop: use them within `on_loop`."""
+    """The event loop of an embedded database, with its `Database` and its parts. Any thread may call the methods.
+
+    The attributes `database` and `parts` belong to the loop, so use them only within `on_loop`.
+    """
 
     database: Database
     parts: Parts
@@ -65,7 +75,8 @@ class EmbeddedParts:
         self._committed = committed
         self._announced_etag = store.last_etag
         self._record = read_configuration(directory, options.database_key)
-        # No call reaches the loop after `close` has begun. A signal handler or a finalizer may enter it again.
+        # This lock ensures that no call reaches the loop after `close` has begun. It is reentrant because a signal
+        # handler or a finalizer may make a call while it is held.
         self._entering = threading.RLock()
         self._workers: FolderWorkers | None = None
         self._calls: set[asyncio.Task[Any]] = set()
@@ -108,9 +119,10 @@ class EmbeddedParts:
     # ---- calls from other threads
 
     def on_loop(self, work: Callable[[], Awaitable[T]]) -> T:
-        """Wait for work on the loop. Raises: DatabaseClosed, and what the work raises."""
+        """Run `work` on the loop and wait for its result. Raises DatabaseClosed, or whatever the work raises."""
         call = self._submit(work)
-        with on_cancel(call.wake):  # the work goes on, for it may be making an index
+        # A cancellation ends only the wait. The work goes on, since it may be creating an index.
+        with on_cancel(call.wake):
             call.wait()
         try:
             return call.result()

@@ -1,4 +1,4 @@
-"""Queries and indexes of an embedded database. They use the server's code, without a socket.
+"""Runs the queries and the indexes of an embedded database, with the server's code but without a socket.
 
 A query goes to the first of three places that can run it: a prepared query in the caller's thread, a prepared query on
 the database's event loop, or the general path. On the general path the loop plans the query and waits for its index,
@@ -66,7 +66,7 @@ class EmbeddedQueries(Part):
     async def close(self) -> None:
         for query in self._running.all():
             query.job.cancel(DatabaseClosed(CLOSED))
-        async with self.indexes.steady():  # a call that makes an index must not be cut off
+        async with self.indexes.steady():  # Do not cancel a call while it is creating an index.
             calls = self._embedded.cancel_calls()
         await calls
         await self.indexes.close()
@@ -96,7 +96,8 @@ class EmbeddedQueries(Part):
         if asyncio._get_running_loop() is None:
             with on_cancel(partial(planned.job.cancel, OperationCanceled(CANCELLED))):
                 return step()
-        # Scripts refuse to hold up an event loop, and the cells of a notebook run in one.
+        # The caller's thread runs an event loop, as the cells of a notebook do. Scripts refuse to block one, so use a
+        # thread of the pool.
         try:
             return self._thread.pool.submit(step).result()
         finally:
@@ -110,7 +111,10 @@ class EmbeddedQueries(Part):
         return await self.plan(from_body(msgspec.json.decode(body), body))
 
     async def plan(self, request: QueryRequest) -> PlannedQuery:
-        """Plan a query and wait for its index. An embedded database has no compare-exchange values."""
+        """Plan a query and wait for its index.
+
+        An embedded database has no compare-exchange values, so the planner gets a lookup that finds none.
+        """
         database = self._database
         return await plan_query(
             database, self.indexes, request, database.scripts, self._clock, lambda key: None, 0, self._running

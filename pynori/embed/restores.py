@@ -1,4 +1,9 @@
-"""Restores a backup as a new folder. It is built under a hidden name, so it appears whole or not at all."""
+"""Restores a backup as a new embedded database.
+
+The database is built in a hidden folder beside the target and then renamed, so it appears complete or not at all.
+Pynori's backups are restored by `pynori/backup/restoring.py`. RavenDB's are imported as dumps. What only a server can
+store, such as identities and compare-exchange values, is left out and listed in the result.
+"""
 
 from __future__ import annotations
 
@@ -22,13 +27,17 @@ from pynori.parts.assembly import CONFIGURATIONS
 from pynori.runtime.files.folders import sync_directory
 from pynori.runtime.net.local_sockets import FileLock
 
-# Fields of a record that a folder keeps in its own way, or does not miss.
+# The fields of a record that are not reported as left out, because a folder stores them in its own files or does not
+# need them.
 _KEPT = ("DatabaseName", "Indexes", "AutoIndexes", "IndexesHistory", RECORD_FIELD, *CONFIGURATIONS)
 
 
 @with_our_errors
 def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
-    """Returns the result as a server gives it; `LeftOut` lists what a folder has no place for. Also raises OSError."""
+    """Restore a backup to `directory`, which must be missing or empty. Raises PynoriError or OSError.
+
+    The result has the form of a server's, and its `LeftOut` lists what a folder cannot store.
+    """
     directory = directory.resolve()
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
         raise AlreadyExists(f"{directory} already exists. Restore to a new folder.")
@@ -57,6 +66,7 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
 
 
 def _import(order: RestoreOrder, files: list[BackupFile], directory: Path) -> dict[str, Any]:
+    """Restore a chain of RavenDB's backups, by importing each file as a dump."""
     from pynori.dumps.backup_chain import verified_imports
     from pynori.dumps.result import DumpResult
     from pynori.embed.dumps import import_into_folder
@@ -71,7 +81,10 @@ def _import(order: RestoreOrder, files: list[BackupFile], directory: Path) -> di
 
 @contextmanager
 def _building(directory: Path) -> Iterator[Path]:
-    """The path of a folder that gets the name `directory` at the end. What a killed restore has left is removed."""
+    """Yield a hidden path at which to build a database, and rename it to `directory` if the block succeeds.
+
+    Whatever a killed restore has left there is removed first.
+    """
     hidden = directory.with_name(f".restoring-{directory.name}")
     hidden.mkdir(0o700, parents=True, exist_ok=True)
     if (lock := FileLock.take(hidden)) is None:

@@ -1,4 +1,7 @@
-"""Makes and opens the engine's store, and refuses folders that hold something else."""
+"""Creates and opens the engine's store for an embedded database, and names the other files in its folder.
+
+A folder that contains something other than a database is refused.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ from pynori.runtime.files.replacement import finish_replacement
 from pynori.runtime.system.rand import SystemRand
 from pynori.security.keys import Key
 
-NODE_TAG = "A"  # in change vectors, as a server that runs alone writes it
+NODE_TAG = "A"  # The node tag in change vectors. A server that runs alone uses the same.
 MEMORY = "mem://"
 DEFINITIONS = "indexes.json"
 CONFIGURATION = "configuration.json"
@@ -28,13 +31,16 @@ PROBE = "embedding.json"
 
 
 def make_store(directory: Path | None, key: Key | None = None) -> DocumentStore:
-    """Create a database in a folder; None: in memory."""
+    """Create a database in a folder, or in memory if `directory` is None."""
     database_id = SystemRand().random_bytes(16)
     return DocumentStore.create(str(directory or ""), database_id, NODE_TAG, in_memory=directory is None, key=key)
 
 
 def open_store(directory: Path, create: bool, key: Key | None = None) -> DocumentStore:
-    """Raises: DatabaseInUse, DatabaseDoesNotExist, InvalidArgument, StorageFailed."""
+    """Open the database in a folder. If the folder is missing or empty and `create` is set, create one.
+
+    Raises DatabaseInUse, DatabaseDoesNotExist, InvalidArgument, WrongKey or StorageFailed.
+    """
     finish_replacement(directory)
     try:
         if (directory / "data.pynori").exists():
@@ -62,7 +68,7 @@ def open_store(directory: Path, create: bool, key: Key | None = None) -> Documen
 
 
 def _keep_to_shard(store: DocumentStore, directory: Path) -> None:
-    """In the folder of a shard, let the ids of other shards be errors, as its server does."""
+    """If the folder is one shard of a database, warn, and make the ids of other shards errors, as its server does."""
     with DocumentSnapshot(store) as snapshot:
         note = snapshot.extension(Kind.NOTE, *BUCKETS_NOTE)
     if note is None:

@@ -1,6 +1,11 @@
-"""The subscriptions of a folder or of a database in memory. They are stored with its configuration.
+"""The data subscriptions of an embedded database.
 
-A worker gets one end of a socket, and speaks the protocol of a server over it, also from another process.
+They run on the server's code (`pynori/subscriptions/`). A server keeps their definitions and positions in the cluster's
+state. `FolderStore` keeps them with the folder's configuration instead, and applies the cluster's commands to them
+directly.
+
+A *worker* is the client that consumes a subscription. It gets one end of a socket, in this process or in another, and
+speaks the same protocol over it as with a server.
 """
 
 from __future__ import annotations
@@ -22,7 +27,7 @@ from pynori.subscriptions.part import Subscriptions
 
 
 class FolderStore(Store):
-    """save: makes all entries durable, or raises."""
+    """The entries of an embedded database's subscriptions. `save` must store all of them durably, or raise."""
 
     def __init__(self, entries: Iterable[Entry], save: Callable[[list[Entry]], None]) -> None:
         self.on_change: Callable[[str], None] = lambda name: None
@@ -39,6 +44,9 @@ class FolderStore(Store):
         return self._table.get(commands.key_of("", name))
 
     async def change(self, command: str, fields: dict[str, Any], request: str = "") -> Any:
+        """Apply one of the cluster's commands for subscriptions, and save the entries. A counter serves as the raft
+        index.
+        """
         self._index += 1
         view = View({commands.TABLE: self._table}, {}, cast("LargeTables", None), 0)
         result = getattr(commands, command)(view, {**fields, "database": "", "group": ""}, self._index)
@@ -54,17 +62,19 @@ class FolderStore(Store):
         return NODE_TAG
 
     def check_mentor(self, tag: str) -> None:
-        """It matters only if the folder is restored to a cluster."""
+        """Accept any preferred node. It matters only if the folder is restored to a cluster."""
 
 
 class FolderWorkers(Part):
-    """The calls of programs, and the connections of their workers."""
+    """Serves the API's calls about subscriptions, and the connections of their workers. Belongs to the event loop."""
 
     def __init__(self, subscriptions: Subscriptions) -> None:
         self.subscriptions = subscriptions
         self._connections: set[WorkerConnection] = set()
 
     async def serve(self, connected: socket.socket) -> None:
+        """Serve a worker on a connected socket. It needs no permission, and any database name means this database."""
+
         async def find(database: str) -> Subscriptions:
             return self.subscriptions
 

@@ -1,7 +1,15 @@
-"""The writes of a holder with unique fields. Most find their values free without waiting for an index.
+"""Writes documents to an embedded database that has unique fields, usually without waiting for an index.
 
-Once an index has been current, every value is in it or was written since. The holder remembers those later values for
-as long as each etag belongs to a write that it has noted. Whatever is in doubt is left to `unique.check`.
+Each unique field, or group of fields, has an index. The safe way to check a value is `unique.check`, which waits until
+that index has caught up and then queries it. Doing so for each put would cost a commit of the index every time.
+
+But once the index has been up to date, every value is either in the index or was written since. `UniqueWriter`
+remembers those *later values* in memory. A value is free if neither the index, however stale, nor the later values have
+it for another document.
+
+This holds only while every write passes through here. The writer therefore *notes* the etags of its writes. A gap shows
+that some other write has happened, and the later values are then dropped. Whenever there is any doubt, `unique.check`
+decides.
 """
 
 from __future__ import annotations
@@ -31,13 +39,14 @@ if TYPE_CHECKING:
     from pynori.embed.operations import OpenFiles
     from pynori.indexes.indexes import Indexes
 
-VALUES_KEPT = 8_192  # for one index; with more, a write waits for it
+VALUES_KEPT = 8_192  # The later values that are kept for one index. With more, a write waits for the index.
 
 
 class _ValueReader:
-    """Reads the collection of a document and all unique fields in one pass.
+    """Decodes the collection of a document and the values of all unique fields in one pass.
 
-    rules: by lower-case collection, the fields of each rule, their attributes in what `read` returns, and its index.
+    `read` returns a struct with an attribute for each field. `rules` maps each lower-case collection to its unique
+    rules, each as (its fields, their attributes in that struct, the name of its index).
     """
 
     def __init__(self, source: Rules) -> None:
@@ -56,7 +65,7 @@ class _ValueReader:
 
 
 class UniqueWriter:
-    """Any thread may write."""
+    """Checks the unique values of writes, and executes them. Any thread may write."""
 
     def __init__(
         self, backend: Backend, held: OpenFiles, store: DocumentStore, writer: DocumentWriter, timeout_ms: int
@@ -67,14 +76,21 @@ class UniqueWriter:
         self._writer = writer
         self._reader = _ValueReader({})
         self._timeout_ms = timeout_ms
-        self._claiming = threading.Lock()  # from the check of values to their write; guards the last two attributes
+        # Held from the check of values until their write. It also guards _stores and _later.
+        self._claiming = threading.Lock()
         self._lock = threading.Lock()  # guards _etag, and the replacement of _reader
         self._etag = -1  # all writes up to it are noted
-        self._stores: dict[str, object] = {}  # by index: the files that were current, which a reset replaces
-        self._later: dict[str, dict[Value, str | None]] = {}  # by index: values, and the lower-case ids that wrote them
+        # By the name of an index: its files when it was up to date. A reset of the index replaces them.
+        self._stores: dict[str, object] = {}
+        # By the name of an index: the later values, each with the lower-case id of its document, or None if that is
+        # unknown.
+        self._later: dict[str, dict[Value, str | None]] = {}
 
     def write(self, rules: Rules, transaction: Transaction) -> list[CommandResult]:
-        """Raises: DuplicateValue, and what `unique.check` and the engine raise."""
+        """Write a transaction if its unique values are free.
+
+        Raises DuplicateValue, and the errors of `unique.check` and of the engine.
+        """
         held = self._held
         if not (claims := unique.claims_of(self._backend, rules, transaction)):
             return self._noted(held.execute(transaction.native))
@@ -98,9 +114,9 @@ class UniqueWriter:
             return self._noted(results)
 
     def put_if_free(self, rules: Rules, command: Command, batch: Batch) -> CommandResult | None:
-        """The fast path of `write`, for one put of strings and integers that no other document has.
+        """Try the fast path of `write`, for one put whose unique values are strings or integers and are certainly free.
 
-        None: nothing is written, and `write` has to decide. Raises: EngineError.
+        `batch` has the put. Return None if nothing was written, so that `write` has to decide. Raises EngineError.
         """
         if (reader := self._reader).source is not rules:
             reader = _ValueReader(rules)
@@ -139,7 +155,7 @@ class UniqueWriter:
     def _are_free(
         self, indexes: Indexes, rules: Rules, transaction: Transaction, claims: Mapping[Value, Claim]
     ) -> bool:
-        """Whether surely no document outside the transaction has one of the values."""
+        """Return whether it is certain that no document outside the transaction has one of the claimed values."""
         self._forget_unless_noted()
         rewritten = {folded(command.id) for command in transaction.commands}
         for value, claim in claims.items():
@@ -155,7 +171,7 @@ class UniqueWriter:
         return True
 
     def _forget_unless_noted(self) -> None:
-        """Drop the later values if a write has passed by."""
+        """Drop the later values if the database has had a write that was not noted here."""
         with self._lock:
             etag, noted = self._store.last_etag, self._etag
             self._etag = etag
@@ -163,7 +179,10 @@ class UniqueWriter:
             self._later.clear()
 
     def _usable_store(self, indexes: Indexes, name: str, claim_count: int) -> IndexStore | None:
-        """The files of an index, if they and `_later` have all values, and `_later` has room for more."""
+        """Return the files of an index if they and `_later` together have all its values, and otherwise None.
+
+        The result is also None if `_later` has no room for `claim_count` more.
+        """
         later, index = self._later.get(name), indexes.get(name)
         store = None if index is None else index.store
         if self._stores.get(name) is not store:
@@ -175,7 +194,7 @@ class UniqueWriter:
         return store
 
     def _noted(self, results: list[CommandResult]) -> list[CommandResult]:
-        """Note a write that has no new values but those in `_later`."""
+        """Note the etags of a write whose unique values are all in `_later`, and return its results unchanged."""
         with self._lock:
             for result in results:
                 if result.etag == self._etag + 1:
@@ -184,12 +203,15 @@ class UniqueWriter:
 
 
 def _is_whole(id: str) -> bool:
-    """Whether it is the id that the document will have. A number may be the place of a command without an id."""
+    """Return whether this is the id that the document will have, and not one that the engine has to complete.
+
+    A number does not count, because a claim uses the position of a command in place of a missing id.
+    """
     return id != "" and id[-1] not in "/|" and not id.isdecimal()
 
 
 def _owners(store: IndexStore, values: list[Any]) -> list[str] | None:
-    """The lower-case ids that an index has under a value. None: it cannot tell."""
+    """Return the lower-case ids of the documents that have these values in an index, or None if it cannot tell."""
     try:
         with store.read() as snapshot:
             matches = None
@@ -204,7 +226,11 @@ def _owners(store: IndexStore, values: list[Any]) -> list[str] | None:
 
 
 def _has_one_spelling(value: object) -> bool:
-    """Whether two spellings of a time are one value depends on declarations, which may come at any moment."""
+    """Return whether no other JSON value could count as equal to this one.
+
+    That is so for integers that a float holds exactly, and for strings that are not times. Whether two spellings of a
+    time are the same value depends on declarations, which may be made at any moment.
+    """
     if type(value) is str:
         return value[4:5] != "-" or moment_of(value) is None
     return type(value) is int and abs(value) < 2**53
