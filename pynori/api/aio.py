@@ -176,7 +176,7 @@ class AsyncDatabase:
 
 
 class Opening(Coroutine[Any, Any, AsyncDatabase]):
-    """What `pynori.aopen` returns: a coroutine that `async with` takes too."""
+    """The result of `pynori.aopen`: a coroutine that opens the database, and that also works with `async with`."""
 
     def __init__(self, open: Callable[[], Database]) -> None:
         async def opened() -> AsyncDatabase:

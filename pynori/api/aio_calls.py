@@ -1,4 +1,9 @@
-"""Runs the blocking calls of one database for coroutines, in threads that belong to no event loop."""
+"""The machinery of the asyncio API, which runs the blocking API in threads.
+
+Each asyncio class wraps a blocking object, `sync`, and runs its methods through `Calls`. That is a thread pool which
+belongs to the database and not to any event loop. `awaited`, `immediate` and `like` derive an asyncio method, or only
+its docstring, from the blocking method.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
-    """Gives a method the docstring of its blocking form."""
+    """Return a decorator that gives a method the docstring of its blocking form."""
 
     def documented(method: F) -> F:
         method.__doc__ = blocking.__doc__
@@ -35,7 +40,11 @@ def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
 def awaited(
     blocking: Callable[Concatenate[Any, P], T], only_reads: bool = False
 ) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
-    """The asyncio form of a method, for a class with the attributes `sync` and `_calls`."""
+    """Return a coroutine method that runs a blocking method in a thread. Its class needs the attributes `sync` and
+    `_calls`.
+
+    With `only_reads`, cancelling the coroutine also cancels the call (see `Calls.read`).
+    """
 
     @wraps(blocking)
     async def method(self: Any, /, *arguments: P.args, **keywords: P.kwargs) -> T:
@@ -47,7 +56,9 @@ def awaited(
 
 
 def immediate(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
-    """The same for a method that never waits."""
+    """Return a plain method that calls a blocking method on `self.sync` directly. Use it for methods that never
+    wait.
+    """
 
     @wraps(blocking)
     def method(self: Any, /, *arguments: P.args, **keywords: P.kwargs) -> T:
@@ -58,7 +69,10 @@ def immediate(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenat
 
 
 class Calls:
-    """A call that has begun goes on when its coroutine is cancelled."""
+    """Runs blocking calls in a thread pool: `await calls(function, *arguments)`.
+
+    A call that has begun runs to its end even if its coroutine is cancelled, unless it was made with `read`.
+    """
 
     def __init__(self) -> None:
         self._pool = Pool(limits.ASYNC_THREADS_MAX, "pynori-call")
@@ -66,7 +80,7 @@ class Calls:
         self._turn: AbstractContextManager[object] = nullcontext()
 
     def in_turn(self, lock: AbstractContextManager[object]) -> Calls:
-        """The same threads, for calls that hold a lock while they run."""
+        """Return a view of the same pool whose calls hold `lock` while they run."""
         calls = copy.copy(self)
         calls._turn = lock
         return calls
@@ -83,7 +97,7 @@ class Calls:
         return await asyncio.wrap_future(self._pool.submit(contextvars.copy_context().run, run))
 
     async def read(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
-        """A call that only reads, and so ends with its coroutine."""
+        """Run a call that only reads. If the coroutine is cancelled, the call is cancelled too."""
         cancellation = Cancellation()
         try:
             return await self(cancellation.run, partial(call, *arguments, **keywords))
@@ -92,14 +106,14 @@ class Calls:
             raise
 
     def begin(self, call: Callable[[], T]) -> Future[T]:
-        """Begin a call that ends before any later one begins."""
+        """Start a call now, without awaiting it. All later calls wait until it has ended."""
         future = self._pool.submit(call)
         self._first.add(future)
         future.add_done_callback(self._first.discard)
         return future
 
     async def each(self, begin: Callable[[], Iterator[T]]) -> AsyncIterator[T]:
-        """The items of a blocking iterator."""
+        """Yield the items of the blocking iterator that `begin` returns. They are fetched in chunks, in a thread."""
         items = await self(begin)
         while part := await self(lambda: list(islice(items, limits.SCAN_DOCUMENTS_STEP))):
             for item in part:
@@ -114,7 +128,7 @@ class AsyncWatch(AsyncIterator[Change[T]]):
 
     def __init__(self, calls: Calls, begin: Callable[[], Watch[T]]) -> None:
         self._begun = calls.begin(begin)
-        self._calls = Calls()  # its waits take no thread from other calls
+        self._calls = Calls()  # A pool of its own, so that its long waits take no thread from other calls.
 
     def __repr__(self) -> str:
         return f"Async{self._begun.result()!r}" if self._begun.done() else "AsyncWatch(starting)"

@@ -1,4 +1,8 @@
-"""Collections and batches for asyncio. Each method is that of `Collection` or `Batch`."""
+"""The asyncio forms of `Collection` and `Batch`.
+
+Each wraps the blocking object, `sync`, and runs its methods in a thread (`aio_calls.py`). The decorator `like` copies
+the docstring of the blocking method.
+"""
 
 from __future__ import annotations
 
@@ -234,7 +238,10 @@ class AsyncCollection(Generic[T]):
 
 
 class _Feed(Generic[T]):
-    """Hands the items of an async iterator to a thread."""
+    """Turns an async iterator into a blocking one, for `put_many` in its thread.
+
+    The thread asks the event loop for a chunk of items at a time. `close` cancels the pending request.
+    """
 
     def __init__(self, source: AsyncIterator[T]) -> None:
         self._source = source

@@ -1,4 +1,8 @@
-"""Selections, attachments, counters and time series for asyncio. Each method is that of the blocking class."""
+"""The asyncio forms of `Selection`, `Attachments`, `Counters` and `TimeSeries`.
+
+Each wraps the blocking object, `sync`, and runs its methods in a thread (`aio_calls.py`). `awaited` derives such a
+method from the blocking one, and `like` copies only its docstring.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ T = TypeVar("T")
 
 
 def _counted(query: Callable[..., Results[T]], *fields: Field) -> Results[T]:
-    """Run a query and prepare its count, since `total` cannot be awaited."""
+    """Run a query, and compute its `total` now if that is likely to be used, since an attribute cannot be awaited."""
     results = query(*fields)
     results.count_ahead()
     return results

@@ -1,4 +1,9 @@
-"""Sessions for asyncio. Each method is that of `Session`; the calls of several tasks take turns."""
+"""The asyncio form of `Session`.
+
+It wraps the blocking session, `sync`, and runs its methods in a thread (`aio_calls.py`). Several tasks may share one
+session, so a lock lets only one of their calls run at a time. The decorator `like` copies the docstring of the blocking
+method.
+"""
 
 from __future__ import annotations
 
@@ -58,6 +63,8 @@ class AsyncSession:
         return self.sync.requests
 
     async def _in_turn(self, call: Callable[[], T], only_reads: bool = False) -> T:
+        """Run a call in a thread, under the session's lock. With `only_reads`, cancelling the task cancels the call."""
+
         def run() -> T:
             with self._turn:
                 return call()
@@ -139,4 +146,5 @@ class AsyncSession:
 
 
 def _sync(kind: Any) -> Any:
+    """Return the blocking form of an AsyncCollection, and any other value unchanged."""
     return kind.sync if isinstance(kind, AsyncCollection) else kind

@@ -1,8 +1,12 @@
-"""Documents as an Arrow table, and the rows of an Arrow stream as documents.
+"""Converts documents to an Arrow table, and the rows of a table to documents.
 
-Objects become structs, arrays become lists, and texts that are all dates or all moments become such. Where the values
-of a property have no common type that holds each of them exactly, they become JSON text. The class of a collection
-decides the columns, and the types that the values leave open.
+In a table, JSON objects become structs and arrays become lists. Strings become dates or timestamps if all strings of
+their column are such. If the values of a property have no common type that holds each of them exactly, the column has
+their JSON as strings. If the collection has a class, called `kind` here, its annotations decide the columns, and the
+types that the values leave open.
+
+The general path decodes each document in Python, and builds the columns with `_array`. For many documents,
+`_like_a_sample` is tried first, which leaves the parsing to Arrow.
 """
 
 from __future__ import annotations
@@ -45,7 +49,7 @@ DATE = re.compile(r"\d{4}-\d\d-\d\d(T\d\d:\d\d:\d\d[.\d]*(Z|[+-]\d\d:\d\d)?)?")
 
 
 def table_of(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
-    """kind: the class of the documents, or Any."""
+    """Return an Arrow table with a row for each document. `kind` is the class of the documents, or Any."""
     fields = fields_of(kind)
     if len(documents) > SAMPLE_ROWS and not any(
         each is Decimal or shapes.is_vector(each) for each in shapes.types_within(kind)
@@ -57,19 +61,24 @@ def table_of(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
 
 
 def frame_of(table: Any) -> Any:
-    """A data frame of pandas, in which integers with gaps stay integers."""
+    """Convert a table to a pandas data frame. Integer columns with nulls stay integers, instead of becoming floats."""
     frame = table.to_pandas(integer_object_nulls=True)
     gaps = [each.name for each in table.schema if pa.types.is_integer(each.type) and table[each.name].null_count]
     return frame.astype(dict.fromkeys(gaps, "Int64")) if gaps else frame
 
 
 def shows_as_json(values: list[Any]) -> bool:
-    """Whether a column of these values has JSON text."""
+    """Return whether a column with these values would hold them as JSON strings."""
     return any(not isinstance(each, str | NoneType) for each in values) and _array(values, 0).type == pa.large_string()
 
 
 def _like_a_sample(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
-    """The same table by Arrow's own parser. Raises, unless all documents have the types of a sample of them."""
+    """The fast path of `table_of`: infer the schema from a sample, and have Arrow's JSON parser read all documents.
+
+    Raises TypeError or an ArrowException wherever the result could differ from that of the general path, such as for a
+    document that does not fit the sample's types. The depth -1 is that of the whole row, whose columns then have the
+    depth 0.
+    """
     from pyarrow import json
 
     step = len(documents) // SAMPLE_ROWS | 1
@@ -90,7 +99,10 @@ def _like_a_sample(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
 
 
 def _as_in_json(kind: Any, is_item: bool = False) -> Any:
-    """A type with texts in the place of dates. Raises: TypeError for lists of nulls, which the parser miscounts."""
+    """Return an Arrow type with strings in place of dates and timestamps, as the JSON has them.
+
+    Raises TypeError for a list of nulls, whose items Arrow's parser miscounts.
+    """
     if pa.types.is_struct(kind):
         return pa.struct([(each.name, _as_in_json(each.type)) for each in kind])
     if pa.types.is_list(kind):
@@ -101,7 +113,7 @@ def _as_in_json(kind: Any, is_item: bool = False) -> Any:
 
 
 def _check_exact(array: Any) -> None:
-    """Raises: TypeError, when a whole number may have been rounded to a float."""
+    """Raise TypeError if a float in the array is so large that it may be a rounded integer."""
     from pyarrow import compute
 
     if pa.types.is_nested(array.type):
@@ -118,6 +130,7 @@ def write_parquet(table: Any, file: BinaryIO) -> None:
 
 
 def _array(values: list[Any], depth: int, kind: Any = Any) -> Any:
+    """Return an Arrow array for decoded JSON values. `depth` is their nesting, and `kind` their annotation, if any."""
     kinds = set(map(type, values))
     has_nulls = NoneType in kinds
     kinds.discard(NoneType)
@@ -130,7 +143,7 @@ def _array(values: list[Any], depth: int, kind: Any = Any) -> Any:
         return pa.nulls(len(values))
     if kinds == {str}:
         return _texts(values)
-    if Decimal in kinds:  # beside a field that has them
+    if Decimal in kinds:  # These were decoded exactly only because a field beside them is a Decimal.
         return _array([float(each) if type(each) is Decimal else each for each in values], depth)
     if frozenset(kinds) in PLAIN_TYPES:
         try:
@@ -161,14 +174,17 @@ def _array(values: list[Any], depth: int, kind: Any = Any) -> Any:
 
 
 def _unless_endless(kind: Any, values: list[Any]) -> Any:
-    """A class that contains itself describes a column only as deep as its values go."""
+    """Return `kind`, or Any for a class that contains itself if all its values are None.
+
+    Such a class would otherwise describe an endlessly nested column.
+    """
     if any(each is not None for each in values) or (shape := shapes.shape_of(shapes.sole(kind))) is None:
         return kind
     return Any if any(shape.of in shapes.types_within(each.kind) for each in shape.fields) else kind
 
 
 def _as_declared(values: list[Any], kinds: set[type], kind: Any) -> Any:
-    """The array for an annotation that says more than the values; None: they decide."""
+    """Return the array for an annotation that says more than the values do, or None if the values must decide."""
     with contextlib.suppress(pa.ArrowException, ValueError):
         if shapes.is_a(kind, str) and kinds <= {str}:
             return pa.array(values, pa.large_string())
@@ -188,6 +204,7 @@ def _as_declared(values: list[Any], kinds: set[type], kind: Any) -> Any:
 
 
 def _texts(values: list[Any]) -> Any:
+    """Return an array for strings: of dates or timestamps if all of them are such, and otherwise of strings."""
     texts = pa.array(values, pa.large_string())
     form = DATE.fullmatch(next(each for each in values if each is not None))
     if form is None:
@@ -199,10 +216,12 @@ def _texts(values: list[Any]) -> Any:
     from pyarrow import compute
 
     zone = "UTC" if form[2] else None
-    with contextlib.suppress(pa.ArrowInvalid):  # .NET writes seven digits, and mostly needs six
+    # .NET writes seven decimal places, but the seventh is mostly 0. Drop it, so that microseconds are enough.
+    with contextlib.suppress(pa.ArrowInvalid):
         return compute.replace_substring_regex(texts, r"(\.\d{6})0+($|\D)", r"\1\2").cast(pa.timestamp("us", zone))
     years = compute.min_max(texts).as_py()
-    if years["min"] >= "1678" and years["max"] < "2262":  # beyond them, older versions of Arrow wrap around
+    # Outside these years, nanoseconds overflow, and older versions of Arrow wrap around.
+    if years["min"] >= "1678" and years["max"] < "2262":
         with contextlib.suppress(pa.ArrowInvalid):
             return texts.cast(pa.timestamp("ns", zone))
     return texts
@@ -213,16 +232,17 @@ def _json_texts(values: list[Any]) -> Any:
 
 
 def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]]:
-    """The rows of a data frame, or of anything with `__arrow_c_stream__`. Raises: InvalidArgument.
+    """Yield the rows of a data frame, or of anything with `__arrow_c_stream__`, as dicts. Raises InvalidArgument.
 
-    vectors: the columns whose cells may be NumPy arrays.
+    `vectors` names the columns whose cells may be yielded as NumPy arrays instead of lists.
     """
     try:
         if isinstance(table, loaded("pandas", "DataFrame") or ()):
             yield from _rows_of_pandas(table)
             return
         reader = pa.RecordBatchReader.from_stream(table.collect() if type(table).__name__ == "LazyFrame" else table)
-        # pandas names an index so that has no name. Of integers, it holds the positions of a filtered frame.
+        # pandas gives this name to an index without one. A single index of integers only holds the row numbers of a
+        # filtered frame, and is dropped.
         unnamed = [each for each in reader.schema if re.fullmatch(r"__index_level_\d+__", each.name)]
         renamed = {each.name: "index" if len(unnamed) == 1 else each.name[8:-2] for each in unnamed}
         positions = [each.name for each in unnamed if len(unnamed) == 1 and pa.types.is_integer(each.type)]
@@ -241,7 +261,7 @@ def rows_of(table: Any, vectors: Container[str] = ()) -> Iterator[dict[str, Any]
 
 
 def _vectors_of(column: Any) -> list[Any]:
-    """Rows of one matrix, if the column is that."""
+    """Return the cells of a column: as the rows of one NumPy matrix if it is one, and otherwise as Python lists."""
     is_matrix = pa.types.is_fixed_size_list(column.type) and pa.types.is_floating(column.type.value_type)
     if not is_matrix or column.null_count or (numbers := column.flatten()).null_count or not len(numbers):
         return list(column.to_pylist())
@@ -249,7 +269,9 @@ def _vectors_of(column: Any) -> list[Any]:
 
 
 def _rows_of_pandas(frame: Any) -> Iterator[dict[str, Any]]:
-    """Column by column, since Arrow has no type for objects of several kinds."""
+    """Yield the rows of a pandas frame. Each column is converted by itself, since Arrow has no type for mixed
+    objects.
+    """
     index = frame.index
     if index.nlevels > 1 or index.name is not None or (index.dtype.kind not in "iu" and len(index)):
         is_copy = index.name in frame.columns and index.tolist() == frame[index.name].tolist()

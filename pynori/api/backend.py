@@ -1,6 +1,16 @@
-"""What a database needs of the place where its data is: this process, the process that holds a folder, or servers.
+"""The interface between the Python API and the place where a database's data is.
 
-Any thread may call a backend. Its methods block, and raise the errors of `pynori.errors`.
+The classes that users see, such as `Database` and `Collection`, are written against `Backend`. There are three
+backends: `embed/held.py` for files that this process has open, `embed/joined.py` for a folder that another process has
+open, and `client/backend.py` for servers. Any thread may call a backend. Its methods block, and raise the errors of
+`pynori.errors`.
+
+A backend answers *questions*, which are a `Load` or a `Query`, and writes a `Transaction`, which is a list of
+`Command`s. `Operations` has everything else that it can do.
+
+`Connected` wraps the backend of an open database, and has the logic that is the same for all backends: declaring unique
+fields, deleting expired documents that are in the way of a write, tracking what the function of `Database.transaction`
+reads (`Running`), and reconnecting after a fork or in another process.
 """
 
 from __future__ import annotations
@@ -57,25 +67,33 @@ TOO_MANY_OUTSIDE_READS = (
     "further ones. Read through the session."
 )
 HANDED_OVER = "the batch is already committed. Start a new batch."
-Rules = dict[str, dict[tuple[str, ...], str]]  # by lower-case collection: fields that are unique together, their index
-Declaration = tuple[str, tuple[str, ...]]  # a collection, and such fields
+# The unique rules of a database. By lower-case collection, each tuple of fields that are unique together, with the name
+# of its index.
+Rules = dict[str, dict[tuple[str, ...], str]]
+Declaration = tuple[str, tuple[str, ...]]  # A collection, and fields that are unique together in it.
 Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
-# The transactions whose functions this thread or task is in.
+# The calls of `Database.transaction` whose functions this thread or task is inside, innermost last.
 running_transactions: ContextVar[tuple[Running, ...]] = ContextVar("running_transactions", default=())
 
 
 class Running:
-    """A transaction whose function runs. reads: change vectors by lower-case id; "": there was no such document."""
+    """The state of a `Database.transaction` while its function runs.
+
+    `reads` maps the lower-case id of each document that the function has read to its change vector, or to "" if there
+    was no such document. An *outside read* is one that the function made without its session, for example with
+    `db.get`.
+    """
 
     def __init__(self, database: Connected, reads: dict[str, str]) -> None:
         self.database: Connected | None = database  # None once the function has ended, which its tasks may outlive
         self.reads = reads
-        self.overwritten_id = ""  # of a document that the function has read, and then written independently
-        self.outside_ids: set[str] = set()  # of the reads, those that first went past the session
+        # The id of a document that the function has read, and then overwritten outside the transaction.
+        self.overwritten_id = ""
+        self.outside_ids: set[str] = set()  # The ids in `reads` that were first read by an outside read.
         self._has_warned = False
 
     def note_outside(self, id: str, change_vector: str) -> None:
-        """Note a read that went past the session, unless there are too many."""
+        """Record an outside read, so that the commit checks it. Beyond a limit, warn once and record no more."""
         if (key := folded(id)) in self.reads or not (change_vector or is_possible_id(key)):
             return
         if len(self.outside_ids) < limits.TRANSACTION_OUTSIDE_READS_MAX:
@@ -87,23 +105,24 @@ class Running:
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A put, or without a body a delete."""
+    """A put, or a delete if `body` is None."""
 
     id: str
     body: bytes | None
-    expected: str | None = None  # change vector; "": the document must be new
-    keeps_collection: bool = False  # the caller has named none, so that of a stored document counts
-    is_generated: bool = False  # its id, which no other client has
+    expected: str | None = None  # The expected change vector. "" means that the document must not exist.
+    keeps_collection: bool = False  # The caller has named no collection, so a stored document keeps its own.
+    is_generated: bool = False  # The id was generated for this put, so no other client has it.
 
 
 WriteCheck = Callable[["Connected", Sequence[Command]], None]
 
 
 class Transaction:
-    """Commands that are written together, once.
+    """Commands that are written together. A transaction can be written only once.
 
-    checks: change vectors by id, which documents must have; "": there is none. is_native: the engine checks each
-    command as it is added, else when it is written.
+    `checks` maps ids to the change vectors that those documents must have, or to "" if they must not exist. With
+    `is_native`, the engine's batch is built as the commands are added, so an invalid command fails at once instead of
+    at the write.
     """
 
     __slots__ = ("_adding", "_is_closed", "_native", "checks", "commands", "size_bytes")
@@ -121,7 +140,7 @@ class Transaction:
             self.add(command)
 
     def add(self, command: Command) -> None:
-        """Raises: InvalidArgument, InvalidJson, LimitExceeded; nothing is added then."""
+        """Add a command. Raises InvalidArgument, InvalidJson or LimitExceeded, and adds nothing then."""
         if self._is_closed:
             raise InvalidArgument(HANDED_OVER)
         with self._adding:
@@ -153,13 +172,13 @@ class Transaction:
 
     @property
     def native(self) -> Batch:
-        """The checks, then the commands."""
+        """The engine's batch, which has the checks and then the commands."""
         if self._native is None:
             self._native = self._new_native()
         return self._native
 
     def close(self) -> None:
-        """Take no more commands. Raises: InvalidArgument the second time, unless it is empty."""
+        """Refuse further commands. A second call raises InvalidArgument, unless the transaction is empty."""
         if self._is_closed and self.commands:
             raise InvalidArgument(HANDED_OVER)
         self._is_closed = True
@@ -176,20 +195,22 @@ def _add_native(batch: Batch, command: Command) -> None:
 
 
 def pause_ms(attempt: int) -> float:
-    """How long to wait after a conflict, so that the rivals do not meet again."""
+    """Return a random time to wait after a conflict, which grows with `attempt`, so that the writers do not collide
+    again.
+    """
     backoff = Backoff(first_ms=2, longest_ms=limits.TRANSACTION_PAUSE_MS_MAX)
     return SystemRand().below(1_000) / 1_000 * backoff.nth_ms(attempt)
 
 
 class Load(msgspec.Struct, frozen=True, tag=True):
-    """Asks for documents, and for those whose ids stand at some paths in them."""
+    """A request for documents by id. `includes` are paths in them, at which the ids of further documents are found."""
 
     ids: tuple[str, ...]
     includes: tuple[str, ...] = ()
 
 
 class Query(msgspec.Struct, frozen=True, tag=True):
-    """Asks a query. body: that of `POST /queries`."""
+    """A request to run a query. `body` is the JSON body of `POST /queries`."""
 
     body: bytes
 
@@ -198,10 +219,13 @@ Question = Load | Query
 
 
 class Operations(Protocol):
-    """What a database does beside reading and writing whole documents. Times: milliseconds since the year 1."""
+    """What a backend offers apart from reading and writing whole documents.
+
+    The times of time series are in milliseconds since the year 1.
+    """
 
     def change_matching(self, query: bytes, patches: bool) -> int:
-        """Patch or delete what the body of a query finds; returns how many documents that was."""
+        """Patch or delete the documents that a query finds, and return their number. `query` is the request's JSON."""
 
     def configuration(self, field: str) -> dict[str, Any] | None:
         """Return a field of the database record, such as `Expiration` or `Revisions`, or None if it is not set."""
@@ -211,7 +235,7 @@ class Operations(Protocol):
         """Check stored documents against a schema. The order and the result are those of the server's route."""
 
     def index_state(self, name: str) -> dict[str, Any]:
-        """The statistics of an index as a server gives them, with its `Errors`."""
+        """Return the statistics of an index in the form of a server's response, with its `Errors`."""
 
     def reset_index(self, name: str) -> None: ...
     def conflicted_ids(self, skip: int, limit: int) -> list[str]: ...
@@ -223,29 +247,35 @@ class Operations(Protocol):
     def delete_counter(self, id: str, name: str) -> None: ...
     def put_attachment(self, id: str, name: str, content_type: str, source: Callable[[], Iterator[bytes]]) -> None: ...
     def read_attachment(self, id: str, name: str, start: int, end: int) -> tuple[str, bytes]:
-        """The hash of the whole content, and a range of it. "": there is no such attachment."""
+        """Return the hash of an attachment's whole content, and the bytes of a range. The hash is "" if it does not
+        exist.
+        """
 
     def delete_attachment(self, id: str, name: str) -> None: ...
     def revisions(self, id: str, skip: int, limit: int) -> list[bytes]: ...
     def append_series(self, id: str, name: str, times: bytes, values: bytes, tag: str | None) -> None:
-        """times: int64, ascending. values: float64, a row for each time."""
+        """Append entries. `times` is an ascending array of int64, and `values` has a row of float64 for each time."""
 
     def read_series(self, id: str, name: str, low: int, high: int) -> SeriesArrays:
-        """The first entries of a range."""
+        """Return the first page of the entries from `low` to `high`."""
 
     def delete_series(self, id: str, name: str, low: int, high: int) -> None: ...
     def subscriptions(self, name: str) -> list[dict[str, Any]]:
-        """The statuses as a server gives them. name: of the one that is wanted; "": all."""
+        """Return the status of the named subscription, or of all if `name` is "", in the form of a server's
+        response.
+        """
 
     def change_subscription(self, action: str, options: dict[str, Any]) -> None:
-        """action: create, update, drop or delete. options: as a server takes them, with `Name`."""
+        """Create, update, drop or delete a subscription, as `action` says. `options` are a server's, and include
+        `Name`.
+        """
 
     def back_up_to(self, folder: str, incremental: bool) -> str:
-        """Returns the path of the file within the folder."""
+        """Write a backup into a folder, and return the path of its file relative to that folder."""
 
 
 class _Turns(Locked):
-    """The locks of the documents for which threads compete, as long as one of them uses its lock."""
+    """One lock for each document that threads of this process compete to update. A lock lives while a thread has it."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -261,26 +291,31 @@ class _Turns(Locked):
 
 
 class Backend(ABC):
-    """One open database."""
+    """One open database, wherever its data is."""
 
     name: str
     location: str  # a folder, mem:// or an address
-    is_local = False  # reads take microseconds
-    is_remote = False  # a check within a write is cheaper than a read before it
-    batch_size_bytes = limits.PUT_MANY_SIZE_BYTES  # of each transaction into which a call divides many writes
+    is_local = False  # This process has the files open, so a read takes microseconds.
+    is_remote = False  # It is on a server, where a check within a write is cheaper than a read before it.
+    # The size of each transaction, when a call divides many writes into several.
+    batch_size_bytes = limits.PUT_MANY_SIZE_BYTES
     operations: Operations
-    spelt_fields: frozenset[tuple[str, str]] = frozenset()  # by lower-case collection: unique fields that hold strings
+    # The unique fields that hold strings, as (lower-case collection, field). In them, two spellings of one time are two
+    # values.
+    spelt_fields: frozenset[tuple[str, str]] = frozenset()
 
     def __init__(self) -> None:
         self._turns = _Turns()
 
     @abstractmethod
     def close(self) -> None:
-        """Closing twice is harmless."""
+        """Close the database. Closing twice is harmless."""
 
     @abstractmethod
     def release(self) -> None:
-        """End what runs in the background, since the program ends. Its last functions may still make calls."""
+        """Stop the background work, because the program is ending. Its last functions may still make calls
+        afterwards.
+        """
 
     @abstractmethod
     def database_id(self) -> str: ...
@@ -290,7 +325,7 @@ class Backend(ABC):
         raise InvalidArgument("a server writes its exports itself")
 
     def server_url(self) -> str | None:
-        """The address of a node that serves pages; None: the database has no server."""
+        """Return the address of a node that serves the Studio, or None if the database has no server."""
         return None
 
     # ---- documents
@@ -299,7 +334,7 @@ class Backend(ABC):
     def read(self, id: str) -> Stored | None: ...
 
     def reader(self, kept: object) -> Callable[[str], Stored | None]:
-        """The quickest function that does what `read` does. It keeps an object alive."""
+        """Return the fastest function that does what `read` does. The function keeps the object `kept` alive."""
 
         def read(id: str, _: object = kept) -> Stored | None:
             return self.read(id)
@@ -307,7 +342,11 @@ class Backend(ABC):
         return read
 
     def read_latest(self, id: str) -> Stored | None:
-        """As `read`, from where the next write will go. If writes need a quorum, the cluster confirms this read."""
+        """Read a document from the node that the next write will go to, without a cache.
+
+        With cluster-wide writes, the cluster *confirms* this read, which means that it reflects all earlier such
+        writes.
+        """
         return self.read(id)
 
     def head(self, id: str) -> Stored | None:
@@ -324,18 +363,23 @@ class Backend(ABC):
 
     @abstractmethod
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
-        """The answers as JSON, with `Results` and `Includes`. One request asks all questions."""
+        """Answer some questions with one request. Each response is JSON with `Results` and `Includes`."""
 
     def ask_latest(self, question: Question) -> bytes:
         """As `ask`, from where the next write will go, and confirmed as `read_latest` is."""
         return self.ask([question])[0]
 
     def ask_for_session(self, questions: Sequence[Question]) -> list[bytes]:
-        """As `ask`, but confirmed as `read_latest` is. A session writes nothing where it finds its values already."""
+        """As `ask`, but confirmed as `read_latest` is.
+
+        A session does not write a value that it finds already stored, so a stale read could make it skip a write.
+        """
         return self.ask(questions)
 
     def await_replicas(self) -> None:  # noqa: B027
-        """Wait as a write does for `wait_for_replicas`, after a call that may have found its work done already."""
+        """Wait for `wait_for_replicas` as a write does. This is for a call that wrote nothing because its work was
+        done.
+        """
 
     @abstractmethod
     def write(self, transaction: Transaction) -> Sequence[Written]: ...
@@ -344,17 +388,20 @@ class Backend(ABC):
         return Transaction(checks=checks)
 
     def delete_expired(self, versions: Sequence[Stored]) -> None:
-        """Delete these versions ahead of a write, or none if the regular sweep or another writer came first to one.
+        """Delete expired documents ahead of a write. If expiration or another writer has changed one first, delete
+        none.
 
-        A timeout says that the deletion is stored but not yet replicated. The write will wait for the replicas itself.
+        A timeout is ignored, because it means that the deletion is stored but not yet replicated. The write that
+        follows waits for the replicas itself.
         """
         with suppress(ConcurrencyError, TimeoutExpired):
             self.write(Transaction([Command(stored.id, None, stored.change_vector) for stored in versions]))
 
     def require_versions(self, transaction: Transaction) -> None:
-        """Raise ConcurrencyError if a transaction was made from a version of a document that is outdated.
+        """Raise ConcurrencyError if a transaction is based on an outdated version of a document.
 
-        Call this before refusing it for a duplicate value. Made again from the current version, it may have none.
+        Call this before refusing the transaction for a duplicate value. If the caller retries with the current version,
+        there may be no duplicate any more.
         """
         versions = {command.id: command.expected for command in transaction.commands if command.expected}
         if not (versions := transaction.checks | versions):  # as in a write, a failed check is reported first
@@ -374,7 +421,10 @@ class Backend(ABC):
         return self.write(Transaction([command]))[0]
 
     def retried(self, id: str, attempt: Callable[[], T]) -> T:
-        """Repeat a read and a write of a document until no other write comes between. Threads that meet take turns."""
+        """Call `attempt`, which reads and writes the document `id`, and repeat it while it raises ConcurrencyError.
+
+        After a conflict, the threads of this process take a lock for that document, so that they stop colliding.
+        """
         turn = self._turns.find(key := folded(id))
         for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
             has_turn = turn is not None and turn.acquire(timeout=limits.UPDATE_TURN_WAIT_MS / 1_000)
@@ -392,7 +442,11 @@ class Backend(ABC):
     def increment(
         self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
     ) -> Stored | None:
-        """Add to properties of a document atomically; returns its new version. None: the collection lacks it."""
+        """Add to properties of a document atomically, and return its new version, or None if it is not in the
+        collection.
+
+        `put` replaces `self.put` for the write.
+        """
 
         def attempt() -> Stored | None:
             stored = self.read_latest(id)
@@ -412,12 +466,16 @@ class Backend(ABC):
         return self.retried(id, attempt)
 
     def new_id(self, prefix: str, waiting_in: object = None) -> str:
-        """waiting_in: the batch or session that writes it later, and so cannot take another if it is in use."""
+        """Return one new id.
+
+        `waiting_in` is the batch or session that will write the document later. It cannot switch to another id by then,
+        so the backend should first check that the id is not in use.
+        """
         return self.new_ids(prefix, 1)[0]
 
     @abstractmethod
     def new_ids(self, prefix: str, count: int) -> list[str]:
-        """Ids such as `products/1-A`, which nobody else gets. prefix: with its slash."""
+        """Return ids such as `products/1-A`, which nobody else will get. `prefix` includes its slash."""
 
     @abstractmethod
     def collections(self) -> dict[str, int]: ...
@@ -440,7 +498,10 @@ class Backend(ABC):
 
     @abstractmethod
     def worker_socket(self, turn: int) -> socket.socket:
-        """A new connection for a subscription worker. turn: chooses among the nodes. Also raises OSError."""
+        """Return a new connection for a subscription worker. May also raise OSError.
+
+        `turn` counts the attempts, so that the nodes are tried in turn.
+        """
 
     @abstractmethod
     def parcel_after(self, etag: int) -> bytes:
@@ -465,12 +526,12 @@ class Backend(ABC):
 
     @abstractmethod
     def unique_fields(self) -> Rules:
-        """Those that are declared now. Every write of the backend keeps their values unique."""
+        """Return the unique fields that are declared now. Every write of the backend keeps their values unique."""
 
     @abstractmethod
     def declare_unique(self, collection: str, fields: Sequence[str]) -> None: ...
 
-    # ---- what only files can tell
+    # ---- what only an embedded database offers
 
     @abstractmethod
     def snapshot(self) -> SnapshotSource: ...
@@ -503,19 +564,27 @@ def _close_all(links: SharedWeakSet[Closable]) -> None:
 
 
 class Connected(Locked):
-    """A backend in use. Whatever needs the backend keeps this, and the last one to drop it closes the backend."""
+    """An open backend, with the state that all API objects of one database share.
+
+    Every collection, session and scan that needs the backend refers to this object. When the last reference is dropped,
+    the backend is closed.
+    """
 
     def __init__(self, backend: Backend, options: Options) -> None:
         super().__init__()  # the lock guards the changes of `unique`, `_has_declared`, `_checks`, `spelt_fields`
         self.options = options
-        self.unique: dict[Declaration, bool] = {}  # those of this program, and whether each is stored yet
+        # The unique fields that this program has declared, and whether each declaration is stored yet.
+        self.unique: dict[Declaration, bool] = {}
         self._has_declared = True
         self._checks: dict[Declaration, WriteCheck] = {}  # replaced, never changed
-        self.reopen: Callable[[], Backend] | None = None  # gives the backend for the child of a fork
-        self.users: SharedWeakSet[Any] = SharedWeakSet()  # each has an attribute `read` of the backend
+        self.reopen: Callable[[], Backend] | None = None  # Returns a new backend for the child of a fork.
+        # Objects whose attribute `read` comes from the backend, and is replaced with it after a fork.
+        self.users: SharedWeakSet[Any] = SharedWeakSet()
         self.closers = ExitStack()
-        self.links: SharedWeakSet[Closable] = SharedWeakSet()  # of subscription workers; they end with the database
-        self.late_counts: SharedWeakSet[PendingCount] = SharedWeakSet()  # of the pages that the program holds
+        # The connections of subscription workers, which are closed with the database.
+        self.links: SharedWeakSet[Closable] = SharedWeakSet()
+        # The totals that are not counted yet, of the results that the program still holds.
+        self.late_counts: SharedWeakSet[PendingCount] = SharedWeakSet()
         self._expires = False
         self._use(backend)
         self.closers.callback(_close_all, self.links)
@@ -540,6 +609,7 @@ class Connected(Locked):
                 self.closers.close()
 
     def _settle_totals(self) -> None:
+        """Count the outstanding totals before the database closes, within a budget, so that they remain readable."""
         candidates_left = CANDIDATES_COUNTED_AT_CLOSE_MAX
         for count in self.late_counts.members():
             self.late_counts.discard(count)
@@ -551,7 +621,7 @@ class Connected(Locked):
         return _reconnected, (self.backend.location, self.options, list(self.unique))
 
     def running_transaction(self) -> Running | None:
-        """The innermost transaction of this database in whose function the caller is."""
+        """Return the innermost transaction of this database whose function the caller is inside, or None."""
         for running in reversed(running_transactions.get()):
             if running.database is self:
                 return running
@@ -561,14 +631,18 @@ class Connected(Locked):
         return self.running_transaction() is not None
 
     def note_read(self, *versions: Stored) -> None:
-        """Let that transaction, if there is one, depend on these versions."""
+        """If the caller is inside a transaction's function, make the commit check that these versions are unchanged."""
         if running_transactions.get() and (running := self.running_transaction()) is not None:
             for stored in versions:
                 if stored.id and stored.change_vector:
                     running.note_outside(stored.id, stored.change_vector)
 
     def refuse_in_transaction(self, ids: Iterable[str] = ()) -> None:
-        """Call it before a write. One from the function of a transaction would be repeated, and never be undone."""
+        """Raise InvalidArgument if the caller is inside the function of a transaction of this database.
+
+        Call it before any write that bypasses a session. Such a write would be repeated with each attempt, and never
+        undone.
+        """
         if not running_transactions.get():
             return
         if self.is_in_transaction():
@@ -579,7 +653,10 @@ class Connected(Locked):
         self.note_independent_write(ids)
 
     def note_independent_write(self, ids: Iterable[str]) -> None:
-        """A write of what a surrounding transaction has read makes that one conflict with itself."""
+        """Record a write of these ids in each surrounding transaction of the same database that has read one of them.
+
+        Such a transaction conflicts with its own function, so retrying it will not help.
+        """
         surrounding = [running for running in running_transactions.get() if self._is_same(running.database)]
         for id in ids if surrounding else ():
             for running in surrounding:
@@ -592,6 +669,11 @@ class Connected(Locked):
         return other is self or is_shared
 
     def write(self, transaction: Transaction) -> Sequence[Written]:
+        """Write a transaction, after storing any pending declarations of unique fields and running this program's
+        checks.
+
+        If it fails because an expired document has the id of a new one, delete that document and try once more.
+        """
         self.refuse_in_transaction(command.id for command in transaction.commands)
         if not self._has_declared:
             self.declare()
@@ -605,7 +687,11 @@ class Connected(Locked):
         return self.backend.write(Transaction(transaction.commands, transaction.checks))
 
     def write_short_keys(self, transaction: Transaction) -> Sequence[Written]:
-        """Write a transaction whose checks only say that the other ids of its short keys are still free."""
+        """Write a transaction whose only checks are that the alternative ids of its short keys are free
+        (`documents.py`).
+
+        If the backend does not support checks, write it without them.
+        """
         try:
             return self.write(transaction)
         except InvalidArgument:
@@ -629,7 +715,7 @@ class Connected(Locked):
         return self.backend.put(command)
 
     def _make_room(self, commands: Sequence[Command]) -> bool:
-        """Delete the expired documents whose ids some commands expect to be free. Returns whether there were any."""
+        """Delete the expired documents whose ids some commands expect to be free. Return whether there were any."""
         new_ids = (command.id for command in commands if command.expected == "" and not command.is_generated)
         if not (ids := tuple(id for id in new_ids if id and not id.endswith(("/", "|")))):
             return False
@@ -641,7 +727,10 @@ class Connected(Locked):
         return (text := stored.json).find(b'"@expires"') >= 0 and is_due(text) and self.expires()
 
     def sweep(self, stored: Stored) -> bool:
-        """Delete a document now if it has expired, so that a new one with its id inherits nothing."""
+        """Delete a document now if it has expired, and return whether it has.
+
+        A new document with its id then does not inherit its attachments and other extensions.
+        """
         if not self.has_expired(stored):
             return False
         if not self._look_up_expiration():  # It may have been disabled since the last look.
@@ -654,12 +743,13 @@ class Connected(Locked):
             try:
                 check(self, transaction.commands)
             except DuplicateValue:
-                if fields in self.unique_fields(collection):  # else the declaration has been deleted
+                # Otherwise the declaration has been deleted, and duplicates are allowed.
+                if fields in self.unique_fields(collection):
                     self.backend.require_versions(transaction)
                     raise
 
     def checks_field(self, collection: str, names: set[str]) -> bool:
-        """Whether one of these checks is about one of some fields."""
+        """Return whether a check that `note_check` has added concerns one of these fields."""
         return any(folded(name) == folded(collection) and names & {*fields} for name, fields in self._checks)
 
     def note_check(self, declaration: Declaration, check: WriteCheck) -> None:
@@ -668,7 +758,7 @@ class Connected(Locked):
             self._checks = self._checks | {declaration: check}
 
     def note_unique(self, declarations: Iterable[Declaration]) -> None:
-        """They are stored by `declare`, at the latest before the next write."""
+        """Remember declarations of unique fields. `declare` stores them, at the latest before the next write."""
         with self._lock:
             for declaration in declarations:
                 self.unique.setdefault(declaration, False)
@@ -679,6 +769,7 @@ class Connected(Locked):
             self.backend.spelt_fields |= fields
 
     def declare(self) -> None:
+        """Store the declarations of unique fields that are not stored yet."""
         while waiting := [each for each, is_stored in self.unique.copy().items() if not is_stored]:
             self.backend.declare_unique(*waiting[0])
             with self._lock:
@@ -686,12 +777,12 @@ class Connected(Locked):
                 self._has_declared = all(self.unique.values())
 
     def unique_fields(self, collection: str) -> list[tuple[str, ...]]:
-        """Those that any program has declared."""
+        """Return the unique fields of a collection, whichever program has declared them."""
         self.declare()
         return list(self.backend.unique_fields().get(folded(collection), ()))
 
     def expires(self) -> bool:
-        """Whether documents are deleted when they are due."""
+        """Return whether expiration is enabled. Only a positive result is cached."""
         return self._expires or self._look_up_expiration()
 
     def _look_up_expiration(self) -> bool:
@@ -715,6 +806,7 @@ _unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database 
 
 
 def _reconnected(location: str, options: Options, unique: list[Declaration]) -> Connected:
+    """Open the database for a `Connected` that is being unpickled, or reuse the one that an earlier one has opened."""
     known = _unpickled.get(location)
     if known is None or known not in _in_use or known.options.key != options.key:
         known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
@@ -723,6 +815,7 @@ def _reconnected(location: str, options: Options, unique: list[Declaration]) -> 
 
 
 def _rejoin_all() -> None:
+    """In the child of a fork, give each open folder a new backend, which joins the process that has the files open."""
     for each in _in_use.members():
         if each.reopen is not None:
             each._use(each.reopen())

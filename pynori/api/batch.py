@@ -1,4 +1,9 @@
-"""Batches, and the rule of all writes: a document keeps its collection unless the caller names another."""
+"""`Batch`, and the functions that build and write puts by id.
+
+A put must name a collection. If the caller names none, a stored document keeps its collection, and a new one gets a
+guess from its class or its id. To save a read, the put is first sent with the guess. Only if the database refuses that
+are the stored collections read (`with_stored_collections`).
+"""
 
 from __future__ import annotations
 
@@ -67,14 +72,18 @@ class Batch:
 
 
 def plain_id(id: str) -> str:
-    """The engine takes no subclass of str. Raises: InvalidArgument."""
+    """Return an id as an exact `str`, since the engine accepts no subclass. Raises InvalidArgument for other types."""
     if not isinstance(id, str):
         raise InvalidArgument(f"an id must be a string such as 'users/1', got {id!r:.60}")
     return str.__str__(id)
 
 
 def put_command(id: str, value: Any, collection: str | None, expected: str | None, is_native: bool) -> Command:
-    """is_native: the engine parses the text. A server would read it as a part of its request."""
+    """Return the command that stores a value under an id.
+
+    `is_native` says that the engine will parse the JSON by itself. Otherwise JSON that the caller has supplied is
+    validated here, because it becomes part of a request's body.
+    """
     id = id if type(id) is str else plain_id(id)
     body, keeps_collection = encode_for(id, value, collection)
     if not is_native and isinstance(value, str | bytes | bytearray | memoryview):
@@ -83,7 +92,7 @@ def put_command(id: str, value: Any, collection: str | None, expected: str | Non
 
 
 def write(database: Connected, transaction: Transaction) -> Sequence[Written]:
-    """Write a transaction. The guessed collections are mostly right, so stored ones are read only after a refusal."""
+    """Write a transaction. If a guessed collection is refused, write it again with the stored collections."""
     try:
         return database.write(transaction)
     except CollectionMismatch:
@@ -93,7 +102,10 @@ def write(database: Connected, transaction: Transaction) -> Sequence[Written]:
 
 
 def with_stored_collections(backend: Backend, commands: Sequence[Command]) -> Transaction:
-    """The commands, each in the collection that its document has when its turn comes."""
+    """Return the commands with each guessed collection replaced by the one that the document has at that point.
+
+    That is the stored collection, unless an earlier command of the list has written or deleted the document.
+    """
     transaction = Transaction()
     collections: dict[str, str | None] = {}  # after the commands so far; None: deleted
     for command in commands:

@@ -1,4 +1,11 @@
-"""Writes of many documents: `put_many`, and the rows of a table over their documents."""
+"""Implements `Collection.put_many`, which stores many objects or the rows of a table.
+
+The rows are taken in chunks, and each chunk is written in one or more transactions. A chunk of simple new objects takes
+a fast path, `_write_new`. All others go through `_store_each`, which finds the id of each row.
+
+A *short key*, such as `7`, may name either of two ids, `products/7` or `7` (`documents.py`). One is the id that a new
+document gets. The second is its *other id*, which is nearly always free. Each transaction checks that it still is.
+"""
 
 from __future__ import annotations
 
@@ -23,10 +30,14 @@ if TYPE_CHECKING:
 
 
 class BulkPut:
-    """One call of `put_many`. column: that has the ids. table: for rows that may have come from their documents."""
+    """One call of `put_many`.
+
+    `column` names the column that has the ids, if there is one. `table` is given if the rows come from a table with
+    such a column. It merges each row into the stored document that the row replaces (`round_trip.py`).
+    """
 
     def __init__(self, documents: Documents[Any], column: str | None, table: RoundTrip | None) -> None:
-        self.ids: list[str] = []  # of the rows that are stored
+        self.ids: list[str] = []  # The ids of the rows that are stored so far.
         self._documents = documents
         self._column = column
         self._table = table
@@ -73,6 +84,7 @@ class BulkPut:
             self.ids += map(attrgetter("id"), database.write(transaction))
 
     def _store_each(self, values: list[Any]) -> None:
+        """Write a chunk by the general path: encode each value, find its key, and retry after conflicts."""
         documents, first = self._documents, len(self.ids)
         model = documents.model
         keys: list[Key | None] = []
@@ -106,19 +118,26 @@ class BulkPut:
         return key
 
     def _spelt_once(self, key: Key | None) -> Key | None:
+        """Return a key unchanged. Raise InvalidArgument if an earlier row had it in another case, and would be
+        replaced.
+        """
         if isinstance(key, str) and (earlier := self._spellings.setdefault(folded(key), key)) != key:
             raise InvalidArgument(f"ids are case-insensitive, so {key!r:.60} would replace {earlier!r:.60}")
         return key
 
     def _ids_for(self, key: Key) -> tuple[str, ...]:
-        """The id of a new document comes first. That of a column has the prefix."""
+        """Return the ids that a key may name, first the one that a new document gets.
+
+        For a key from the id column, that is always the id with the collection's prefix.
+        """
         ids = self._documents.ids_for(key)
         return ids[::-1] if self._column is not None and isinstance(key, str) else ids
 
     def _with_other_ids(self, keys: list[Key]) -> list[Key]:
-        """The short keys whose other id is in use. That is rare, so the documents to be replaced are not read.
+        """Return the short keys whose other id is in use.
 
-        A document that has expired is deleted, so that the write can check that its id is still free.
+        That is rare, so only the other ids are read, and not the documents that will be replaced. An expired document
+        is deleted here, so that the write can check that its id is free.
         """
         others = [(key, ids[1]) for key in keys if len(ids := self._ids_for(key)) > 1]
         database = self._documents.database

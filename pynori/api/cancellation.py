@@ -1,4 +1,9 @@
-"""Lets a coroutine that is cancelled end the read that a thread runs for it."""
+"""Lets one thread cancel a read that another thread is running, as when the coroutine that awaits it is cancelled.
+
+The read runs inside `Cancellation.run`, which stores the cancellation in a context variable. Wherever the read blocks,
+it uses `on_cancel` to register a function that ends that wait, for example by shutting down a socket.
+`Cancellation.cancel` calls that function, and the read then raises OperationCanceled.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,7 @@ _NOTHING = nullcontext()
 
 
 class Cancellation:
-    """Of one call. Any thread may cancel it."""
+    """The cancellation state of one call. Any thread may cancel it."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -52,6 +57,9 @@ class Cancellation:
 
 
 def on_cancel(stop: Callable[[], object]) -> AbstractContextManager[None]:
-    """Around a wait, which `stop` ends from another thread. Raises: OperationCanceled."""
+    """Return a context manager for a blocking wait, during which a cancellation calls `stop` from another thread.
+
+    It raises OperationCanceled if the call is cancelled. Outside a cancellable call, it does nothing.
+    """
     current = _current.get()
     return _NOTHING if current is None else current.stopping(stop)

@@ -1,4 +1,4 @@
-"""What the end of a `with` block closes: databases, snapshots and scans."""
+"""The base class of the objects that a `with` block closes, such as databases, snapshots and scans."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Self
 
 
 class Closing(ABC):
-    """A context manager that gives itself, and calls `close` at the end."""
+    """A context manager that returns itself, and calls `close` at the end of the block."""
 
     __slots__ = ()
 

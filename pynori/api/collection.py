@@ -1,4 +1,12 @@
-"""A collection: the documents of one kind, as dicts or as the objects of a class."""
+"""`Collection`, the public class for the documents of one collection, as dicts or as the objects of a class.
+
+Most methods validate their arguments and delegate. `Model` (`models.py`) converts between objects and JSON. `Documents`
+(`documents.py`) resolves keys to ids, and reads and updates documents. Larger features have modules of their own, which
+are imported at their first use to keep start-up fast.
+
+A *short key*, such as `7`, may name either of two ids, `products/7` or `7`. A write under one of them checks that the
+other is still free. *Members* are the properties of a document, most of them as JSON text.
+"""
 
 from __future__ import annotations
 
@@ -238,7 +246,8 @@ class Collection(Generic[T]):
         """Write a value under the id that its key names at the time of the commit, or under a new id."""
         documents = self.documents
         ids = (documents.prefix,) if key is None else documents.ids_for(key)
-        if key is None or len(ids) == 1 or ids[0].endswith("|"):  # that asks for an identity, and names no document
+        # An id that ends with "|" asks for an identity, and names no document.
+        if key is None or len(ids) == 1 or ids[0].endswith("|"):
             return self._put(value, members, ids[0], expected, None)
         # The other id is nearly always free, and a server checks that without a second request.
         id, free_id = ids if self._database.backend.is_remote else documents.place_of(key)
@@ -253,6 +262,7 @@ class Collection(Generic[T]):
         raise AssertionError("the last try returns or raises")
 
     def _members(self, value: Any, ttl: timedelta | float | None) -> Members:
+        """Return the properties to store for a value. With a `ttl`, add `@expires` and enable expiration."""
         members = self.model.members(value)
         if ttl is not None:
             try:
@@ -266,6 +276,11 @@ class Collection(Generic[T]):
         return members
 
     def _put(self, value: Any, members: Members | bytes, id: str, expected: str | None, batch: Batch | None) -> str:
+        """Write a value under `id`, or add the put to `batch`, and return the final id.
+
+        An id that ends with a slash is a prefix, for which a new id is generated. If that one is in use, the next is
+        tried.
+        """
         database, is_new = self._database, id.endswith("/")
         tries_left = limits.UPDATE_TRIES_MAX
         while True:
@@ -278,7 +293,7 @@ class Collection(Generic[T]):
             try:
                 return database.put(command).id
             except Conflict as error:
-                if is_new:  # no document has the id, or another one
+                if is_new:  # The value was not stored, so it must not keep the generated id.
                     self.model.forget_id(value)
                 is_taken = is_new and not expected and isinstance(error, ConcurrencyError)
                 if not (is_taken and (tries_left := tries_left - 1)):
@@ -410,7 +425,9 @@ class Collection(Generic[T]):
         raise self.documents.missing(id)
 
     def _increment_here(self, id: Key, amounts: Mapping[str, Any]) -> T:
-        """Through the class, which checks the result, and with exact decimals."""
+        """Increment by a read and an update in this process, so that the class validates the result and decimals stay
+        exact.
+        """
 
         def attempt() -> T:
             stored = self.documents.required(id)
@@ -576,6 +593,7 @@ class Collection(Generic[T]):
 
 
 def _valid(objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], object]) -> Iterator[T]:
+    """Yield the objects of a scan, and pass the error of each document that does not fit its class to `on_error`."""
     while True:
         try:
             value = next(objects)
@@ -588,7 +606,7 @@ def _valid(objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], object
 
 
 def collection_of(database: Connected, kind: Any, name: str | None = None, unique: Unique = ()) -> Collection[Any]:
-    """See `Database.collection`."""
+    """Build a collection and record its unique fields. `Database.collection` describes the arguments."""
     if isinstance(kind, str):
         if name is not None:
             raise InvalidArgument(f"the class must come before the name, as in collection(Product, {kind!r})")
@@ -618,13 +636,16 @@ def _note_defaults(collection: Collection[Any], fields: tuple[str, ...]) -> None
 
 
 def _spelt_fields(collection: Collection[Any]) -> set[tuple[str, str]]:
-    """The unique fields that are read as strings, so that two spellings of one time are two values."""
+    """Return the unique fields that are read as strings. In those, two spellings of one time are two different
+    values.
+    """
     declared = (fields for name, fields in collection.documents.database.unique.copy() if name == collection.name)
     kinds = {field.name: shapes.sole(field.kind) for shape in collection.model.shapes for field in shape.fields}
     return {(folded(collection.name), name) for fields in declared for name in fields if kinds.get(name, str) is str}
 
 
 def _stored_names(model: Model[Any], fields: str | Sequence[str]) -> tuple[str, ...]:
+    """Return the names that some top-level attributes have in documents, sorted. Raises InvalidArgument."""
     names = [fields] if isinstance(fields, str) else list(fields) if isinstance(fields, Sequence) else []
     if not names or not all(isinstance(each, str) and each and "." not in each for each in names):
         raise InvalidArgument(f"expected the name of a top-level field, or a tuple of such names, got {fields!r:.60}")
@@ -632,6 +653,7 @@ def _stored_names(model: Model[Any], fields: str | Sequence[str]) -> tuple[str, 
 
 
 def several(ids: Iterable[Key]) -> Iterable[Key]:
+    """Return the ids unchanged. Raise InvalidArgument for a string, which would be taken for a list of characters."""
     if isinstance(ids, str):
         raise InvalidArgument(f"get_many() expects a list of ids, got the string {ids!r:.60}")
     return ids

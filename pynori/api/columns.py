@@ -1,4 +1,8 @@
-"""Documents as the columns of a table: one for the ids, and one for each property that any document has."""
+"""Turns a list of JSON documents into columns: one for the ids, and one for each property that any document has.
+
+The columns are Python lists, from which Arrow tables (`arrow.py`) and the tables of notebooks are built. `array_of`
+returns a single field as a NumPy array. Throughout, `kind` is the class of the documents, or Any if they have none.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ from pynori.api.values import moment_of
 from pynori.errors import InvalidArgument, LimitExceeded
 
 ID = "id"
-ID_BESIDE_OWN = "@id"  # when the documents have an `id` that says something else
+ID_BESIDE_OWN = "@id"  # The name of the column of ids if the documents have a property `id` with other values.
 SAMPLE_ROWS = 32
 
 
@@ -29,13 +33,16 @@ class _Identity(msgspec.Struct, gc=False, frozen=True):
 
 
 def fields_of(kind: Any) -> dict[str, FieldShape]:
-    """The stored fields of a class, or of the members of a union, by their names in documents."""
+    """Return the stored fields of a class, or of all members of a union, by their names in documents."""
     declared = filter(None, map(shapes.shape_of, shapes.options_of(kind)))
     return {each.name: each for shape in declared for each in shape.fields if each.is_stored}
 
 
 def columns_of(documents: Sequence[msgspec.Raw], kind: Any = Any) -> dict[str, list[Any]]:
-    """kind: the class, whose fields come first and have their defaults. Raises: LimitExceeded."""
+    """Return the values of each column by its name. Raises LimitExceeded if there are too many columns.
+
+    The fields of the class come first, and have their defaults where a document lacks them.
+    """
     fields = fields_of(kind)
     if not documents:
         return {name: [] for name in (ID, *fields)}
@@ -50,7 +57,7 @@ def columns_of(documents: Sequence[msgspec.Raw], kind: Any = Any) -> dict[str, l
 
 
 def _filled(documents: Sequence[msgspec.Raw], kind: Any, field: FieldShape, values: list[Any] | None) -> list[Any]:
-    """The values of a field, with exact decimals, and the default where a document lacks it."""
+    """Return the values of a field with exact decimals, and with its default where a document lacks the field."""
     values = values or [None] * len(documents)
     if any(each is Decimal for each in shapes.types_within(field.kind)):
         values = [_decode_exactly(members_of(each).get(field.name, b"null")) for each in documents]
@@ -65,7 +72,7 @@ _decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
 def array_of(documents: Sequence[msgspec.Raw], kind: Any, attribute: str) -> Any:
-    """One field as an array of NumPy. Raises: InvalidArgument."""
+    """Return one field of all documents as a NumPy array. Raises InvalidArgument if it is unknown or forms no array."""
     import numpy
 
     fields = fields_of(kind)
@@ -100,15 +107,16 @@ def array_of(documents: Sequence[msgspec.Raw], kind: Any, attribute: str) -> Any
 
 
 def with_ids(ids: Any, columns: dict[str, Any]) -> dict[str, Any]:
-    """The columns behind that of the ids. Each is a list, or an array of Arrow."""
+    """Return the columns with that of the ids in front. Each column is a list or an Arrow array."""
     return {ID if columns.get(ID, ids) == ids else ID_BESIDE_OWN: ids} | columns
 
 
 def _properties_of(documents: Sequence[msgspec.Raw]) -> tuple[list[Any], dict[str, list[Any]]]:
-    """The ids, and the values of each property; None where a document lacks it."""
+    """Return the ids, and the values of each property by its name, with None where a document lacks it."""
     try:
         return _by_structs(documents, _names_in(documents[:SAMPLE_ROWS]))
-    except (ValueError, msgspec.ValidationError):  # a later document has more, or a struct cannot have such a name
+    except (ValueError, msgspec.ValidationError):
+        # A document after the sample has further properties, or a name is not allowed in a struct.
         rows = [decode(bytes(each)) for each in documents]
     ids = [row.get(METADATA, {}).get("@id") for row in rows]
     return ids, {name: [row.get(name) for row in rows] for name in _names_in(documents)}
@@ -128,7 +136,7 @@ def _names_in(documents: Sequence[msgspec.Raw]) -> list[str]:
 
 
 def _by_structs(documents: Sequence[msgspec.Raw], names: list[str]) -> tuple[list[Any], dict[str, list[Any]]]:
-    """A struct takes half the time of a dict, and skips the metadata."""
+    """The fast path of `_properties_of`, for known names. Decoding into a struct takes half the time of a dict."""
     attributes = {f"field{index}": name for index, name in enumerate(names)}
     fields: list[Any] = [("metadata", _Identity, _Identity()), *((each, Any, None) for each in attributes)]
     rename = {"metadata": METADATA, **attributes}
@@ -139,7 +147,7 @@ def _by_structs(documents: Sequence[msgspec.Raw], names: list[str]) -> tuple[lis
 
 
 def cell_text(value: Any) -> str:
-    """A value as a table shows it: text as it is, nothing for null, anything else as JSON."""
+    """Return a value as a table shows it: a string as it is, "" for null, and anything else as JSON."""
     return value if isinstance(value, str) else "" if value is None else json_text(value)
 
 

@@ -1,4 +1,12 @@
-"""New values that are computed from the object which an update changes, such as `P.stock - 1`."""
+"""Expressions for the new values of an update, such as `P.stock - 1`.
+
+A field is a `Computed`, and the arithmetic operators combine fields and plain values into a tree of `Applied` nodes. An
+update evaluates the tree in Python, for each object (`record`) that it changes.
+
+An expression can also tell the *source* of its value: where that is in the document's stored JSON
+(`mapping/origins.py`). A value that an update moves or copies can then keep the properties that the class does not
+know.
+"""
 
 from __future__ import annotations
 
@@ -28,10 +36,14 @@ class Computed:
 
     @abstractmethod
     def _under(self, root: FieldPath) -> Computed:
-        """The value for the documents of a collection, which may be another one than it was written for."""
+        """Return this expression for the documents at `root`, whose collection may not be the one it was
+        written for.
+        """
 
     def _source(self, record: Any, root: Origin) -> Source:
-        """Where the value, or each of its items, is in the stored text of the record."""
+        """Return where the value, or each of its items, is in the record's stored JSON, or None if it is not from
+        there.
+        """
         return None
 
     def __neg__(self) -> Computed:
@@ -66,7 +78,7 @@ class Computed:
 
 
 class Applied(Computed):
-    """A function of two values, of which any may be computed too."""
+    """An operator applied to two operands, each of which is a plain value or a `Computed`. `sign` is for messages."""
 
     def __init__(self, sign: str, function: Callable[[Any, Any], Any], first: object, second: object) -> None:
         self._sign = sign
@@ -122,7 +134,7 @@ def value_under(root: FieldPath, value: object) -> object:
 
 
 def are_plain(fields: Mapping[Any, Any]) -> bool:
-    """Whether an update only sets top-level fields to given values."""
+    """Return whether an update only sets top-level fields to constant values."""
     return all(
         isinstance(name, str) and "." not in name and name[:1] != "$" and not isinstance(value, Computed)
         for name, value in fields.items()

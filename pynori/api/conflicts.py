@@ -1,7 +1,7 @@
-"""Documents in conflict: their versions, and a resolution that overwrites only the versions that its caller has seen.
+"""Reads the versions of a document in conflict, and resolves the conflict.
 
-A resolution is an ordinary conditional write. It expects the union of the versions' change vectors, which the engine
-accepts only while no other version has arrived.
+A resolution must overwrite only the versions that its caller has seen. It is therefore an ordinary conditional write,
+which expects the union of their change vectors. The engine accepts that only while no other version has arrived.
 """
 
 from __future__ import annotations
@@ -74,7 +74,8 @@ def resolve(database: Connected, conflict: ConflictedDocument, value: Any) -> Wr
     if not isinstance(conflict, ConflictedDocument) or not conflict.versions:
         raise InvalidArgument(f"conflict must be a result of Database.conflict(), got {conflict!r:.60}")
     command = _command_for(conflict, value, database.backend.is_local)
-    _require_versions(database, conflict)  # a rule's resolution has the same union
+    # The write alone would not notice that a rule has resolved the conflict, since the result has the same union.
+    _require_versions(database, conflict)
     try:
         return _write(database, command)
     except DocumentConflict:
@@ -107,6 +108,7 @@ def _command_for(conflict: ConflictedDocument, value: Any, is_local: bool) -> Co
 
 
 def _require_versions(database: Connected, conflict: ConflictedDocument) -> None:
+    """Raise ConcurrencyError unless the document is still in conflict with exactly these versions."""
     present = {vector for _, vector, _, _ in database.backend.operations.conflict_versions(conflict.id)}
     if present != {version.change_vector for version in conflict.versions}:
         raise ConcurrencyError(

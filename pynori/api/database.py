@@ -1,7 +1,10 @@
-"""An open database, wherever its data is. Any thread may use it, and waits for the answer.
+"""`Database`, the public class of an open database, whether that is in memory, in a folder or on a server.
 
-A write returns when it is durable. It releases the GIL while it waits, so the writes of several threads share commits.
-Errors are those of `pynori.errors`.
+Its methods validate their arguments, and delegate to a `Backend` through `Connected` (`backend.py`). Larger features
+have modules of their own, which are imported at their first use to keep start-up fast.
+
+Any thread may use a database, and each call blocks until it is done. A write returns when it is durable. It releases
+the GIL while it waits, so the writes of several threads share commits. Errors are those of `pynori.errors`.
 """
 
 from __future__ import annotations
@@ -117,7 +120,9 @@ class Database(Closing):
         """
         made = collection_of(self.connected, kind, name, unique)
         if unique:
-            with suppress(PynoriError):  # a program that only reads may lack the right. A write tries again, and fails.
+            # A program that only reads may lack the right to declare. Its first write would try again, and report the
+            # error.
+            with suppress(PynoriError):
                 self.connected.declare()
         return made
 
@@ -428,7 +433,7 @@ class Database(Closing):
         """The hooks that every new session starts with."""
         from pynori.api.hooks import Hooks
 
-        # Of threads that ask at once, all get the first one's object, so that no hook is added to a discarded one.
+        # If several threads ask at once, all get the first one's object, so that no hook is added to a discarded one.
         hooks: Hooks = vars(self).setdefault("session_hooks", Hooks())
         return hooks
 
@@ -502,12 +507,12 @@ class Database(Closing):
     def _page(self) -> Page:
         from pynori.api.page import Page
 
-        self.backend.count()  # a closed database refuses
+        self.backend.count()  # Raises if the database is closed.
         page = Page(self.backend)
         self.connected.closers.callback(page.close)
         return page
 
-    # ---- in memory and in folders alone
+    # ---- only for embedded databases
 
     @with_our_errors
     def changes(self, since: int = 0, *, limit: int | None = None) -> Scan[Item]:

@@ -1,4 +1,9 @@
-"""Documents: a read gives a dict, and a write takes most objects."""
+"""`Document`, the dict that a read without a class returns, and the functions that encode and decode a document's JSON.
+
+Many of them work on *members*: a dict of a document's top-level properties, whose values are mostly undecoded JSON
+(`msgspec.Raw`). A property that is not touched is thus written back byte for byte. A *body* is the complete JSON of a
+put, including its `@metadata`.
+"""
 
 from __future__ import annotations
 
@@ -19,8 +24,9 @@ if TYPE_CHECKING:
 METADATA = "@metadata"
 # Properties of the metadata that a Document has as attributes. The database sets them itself.
 OWN_METADATA = ("@id", "@change-vector", "@last-modified")
-WRITE_ID = "@write-id"  # in the metadata: by it a client knows its write again, when the answer was lost
-OF_ONE_READ = (WRITE_ID, "@projection", "@index-score", "@spatial")  # metadata that is not stored again
+WRITE_ID = "@write-id"  # A property of the metadata by which a client recognizes its own write after a lost response.
+# Metadata that belongs to one read or write, and is dropped when the document is stored again.
+OF_ONE_READ = (WRITE_ID, "@projection", "@index-score", "@spatial")
 _NOT_IN_METADATA = (*OWN_METADATA, WRITE_ID)
 Members = dict[str, Any]  # the properties of a document, most of them as JSON text
 
@@ -53,7 +59,7 @@ class Document(dict[str, Any]):
 
     @classmethod
     def of(cls, stored: Stored) -> Document:
-        """The document that was read."""
+        """Decode a stored document."""
         made = cls.__new__(cls)
         made.update(decode(stored.json))
         made.metadata = metadata = made.pop(METADATA, None) or {}
@@ -67,7 +73,7 @@ class Document(dict[str, Any]):
         return made
 
     def note(self, written: Written) -> None:
-        """Take over what the database says of the version that was just written."""
+        """Adopt the change vector, etag and time of the version that was just written."""
         self.change_vector, self.etag, self.last_modified = written.change_vector, written.etag, written.last_modified
 
     def __repr__(self) -> str:
@@ -75,14 +81,14 @@ class Document(dict[str, Any]):
 
 
 class GreatNumber(float):
-    """Infinity, for a number beyond a double that an earlier version has stored.
+    """Stands for a stored number that is too large for a float, which earlier versions accepted. Its value is infinite.
 
-    JSON has no form for it, so a document with it is refused when it is stored again. A plain infinity becomes null.
+    A document that contains one is refused when it is stored again. A plain infinity would silently become null.
     """
 
 
 def decode(text: bytes) -> dict[str, Any]:
-    """The values of a document."""
+    """Decode the JSON of a document. A number that is too large for a float becomes a GreatNumber."""
     try:
         found: dict[str, Any] = _decode(text)
     except msgspec.ValidationError:
@@ -101,7 +107,7 @@ _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def members_of(text: bytes | msgspec.Raw) -> Members:
-    """The properties of a document, each as its JSON text. Raises: InvalidJson."""
+    """Return the properties of a JSON object, each as undecoded JSON. Raises InvalidJson."""
     try:
         return _decode_members(text)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
@@ -109,18 +115,18 @@ def members_of(text: bytes | msgspec.Raw) -> Members:
 
 
 def own_metadata(text: bytes) -> dict[str, Any]:
-    """The metadata of a stored document that a put stores again."""
+    """Return the decoded metadata of a stored document, without the properties that a put does not store again."""
     return _without(decode(members_of(text).get(METADATA, b"{}")), OWN_METADATA + OF_ONE_READ)
 
 
 def stored_members(text: bytes) -> tuple[Members, Members]:
-    """The properties of a stored document, and those of its metadata that a put stores again, as JSON texts."""
+    """Return the properties of a stored document, and the part of its metadata that a put stores again, undecoded."""
     members = members_of(text)
     return members, _without(members_of(members.pop(METADATA, b"{}")), OWN_METADATA + OF_ONE_READ)
 
 
 def is_due(text: bytes) -> bool:
-    """Whether the time of a stored document's `@expires` has come."""
+    """Return whether the time in a stored document's `@expires` has come."""
     moment = moment_of(own_metadata(text).get("@expires"))
     return moment is not None and moment <= SystemClock().now()
 
@@ -130,7 +136,9 @@ def _without(metadata: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, A
 
 
 def body_of(members: Members, collection: str) -> bytes:
-    """The JSON text of properties, whose metadata is a dict. Raises: InvalidArgument."""
+    """Return the JSON of a document in a collection. Its `@metadata`, if any, must be a dict. Raises
+    InvalidArgument.
+    """
     metadata = _without(members[METADATA], OF_ONE_READ) if METADATA in members else {}
     if collection != "@empty":
         metadata["@collection"] = collection
@@ -141,7 +149,7 @@ def body_of(members: Members, collection: str) -> bytes:
 
 
 def with_metadata(body: bytes, name: str, value: str | None) -> bytes:
-    """A document with one property of its metadata set; None: without it."""
+    """Return a document's JSON with one property of its metadata set, or removed if `value` is None."""
     members = members_of(body)
     given = bytes(members.get(METADATA, b"null"))
     metadata = _without({} if given == b"null" else members_of(given), (name,))
@@ -153,15 +161,19 @@ def in_collection(body: bytes, collection: str) -> bytes:
 
 
 def encode(value: Any, collection: str | None) -> bytes | bytearray | memoryview:
-    """The JSON text of a mapping or of the object of a model. JSON text stays as it is.
+    """Return the JSON of a mapping or of an object of a supported class. A value that is already JSON is not changed.
 
-    Raises: InvalidArgument, when the value is not an object, or JSON has no form for a part of it.
+    Raises InvalidArgument if the value is not an object, or if a part of it cannot be written as JSON.
     """
     return encode_for(None, value, collection)[0]
 
 
 def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[bytes, bool]:
-    """As `encode`, and whether nobody has named a collection. With an id, that of the class or the id is taken then."""
+    """Encode a value as `encode` does. Return its JSON, and whether neither the caller nor the value names a
+    collection.
+
+    In that case, if an id is given, the collection is guessed from the value's class, or for a mapping from the id.
+    """
     if isinstance(value, _TEXTS):
         if collection is not None:
             raise InvalidArgument(
@@ -188,7 +200,7 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
 
 
 _TEXTS = (bytes, bytearray, memoryview, str)
-_MAPPINGS = (dict, Mapping)  # the first is asked much faster
+_MAPPINGS = (dict, Mapping)  # `isinstance` is much faster for dict than for Mapping.
 
 
 def _members_of_object(value: Any) -> Members | None:

@@ -1,8 +1,12 @@
-"""The documents of one collection, as all parts of the API reach them: by key, by query, and the one `update`.
+"""The internal interface to the documents of one collection, which `Collection`, sessions and selections share.
 
-A key without a slash is short, be it a string, an integer or a UUID. It names the document of the collection that has
-it as its id, with or without the collection's prefix. Which of the two a new document gets is fixed by the released
-API: a string stays as it is, and everything else gets the prefix.
+It resolves keys to ids, reads documents by key or by query, and has the one implementation of `update`. It hides the
+documents of other collections, and those that have expired but are not deleted yet.
+
+A *short key* is an integer, a UUID, or a string without a slash. It names the document of the collection whose id is
+that key, either with or without the collection's prefix: `7` names `products/7` or `7`. A new document gets the *usual*
+id, and the second one is the *other* id. The released API fixes which is which: a string stays as it is, and an integer
+or a UUID gets the prefix.
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ Change = Callable[[Any], object]
 
 
 class Documents(Generic[T]):
-    """name: "" stands for all collections, and knows no short keys."""
+    """The documents of the collection `name`. The name "" stands for all collections, and has no short keys."""
 
     def __init__(self, database: Connected, name: str, model: Model[T]) -> None:
         self.database = database
@@ -47,11 +51,12 @@ class Documents(Generic[T]):
         self.model = model
         self.prefix = id_prefix(name)
         self._short_size_max = limits.ID_SIZE_BYTES_MAX - len(self.prefix.encode(errors="replace")) if name else 0
-        self._ending = b"," + body_of({}, name)[1:]  # of the text of a document
+        # The last bytes of each document's JSON: a comma, the metadata with the collection, and the closing brace.
+        self._ending = b"," + body_of({}, name)[1:]
 
     @cached_property
     def root(self) -> FieldPath:
-        """Where the paths of fields begin."""
+        """The path of the whole document, from which the paths of its fields are built."""
         from pynori.api.querying.paths import FieldPath
 
         return FieldPath(self.model.kind, self.prefix, self.model.kind)
@@ -67,7 +72,7 @@ class Documents(Generic[T]):
         return f"{self.prefix}{key if isinstance(key, UUID) else int(key)}"
 
     def ids_for(self, key: Key) -> tuple[str, ...]:
-        """The ids that a key may stand for, the first one first."""
+        """Return the ids that a key may name: the usual one, and for a short key also the other one."""
         id = key if type(key) is str else self.id_of(key)
         if not isinstance(key, str):
             return id, id[len(self.prefix) :]
@@ -77,7 +82,7 @@ class Documents(Generic[T]):
         return 0 < (len(id) if id.isascii() else len(id.encode(errors="replace"))) <= self._short_size_max
 
     def existing_id(self, key: Key, is_for_write: bool = False) -> str:
-        """The id of the document that a key names, or else the id that a new one gets."""
+        """Return the id of the document that a key names or, if there is none, the id that a new one would get."""
         if len(ids := self.ids_for(key)) == 1:
             return ids[0]
         (usual, other), database = ids, self.database
@@ -88,9 +93,9 @@ class Documents(Generic[T]):
         return usual if found is None or folded(found.id) == folded(usual) else other
 
     def place_of(self, key: Key) -> tuple[str, str]:
-        """Return the id under which a short key is written, and its other id, or "" if a document has that.
+        """Return the id under which to write a short key, and its second id if that is free, or else "".
 
-        The write must check that the other id is still free, or two writers could each create one of the two.
+        The write must check that the second id is still free, or two writers could each create one of the two.
         """
         usual, other = self.ids_for(key)
         if (under_other := self._read_unless_expired(other)) is None:
@@ -110,15 +115,16 @@ class Documents(Generic[T]):
         return folded(stored.collection) == folded(self.name) and self.database.sweep(stored)
 
     def given_id(self, value: Any, key: Key | None) -> str:
-        """The id under which a value is to be stored; one that ends with a slash still needs a number."""
+        """Return the id under which to store a value. If it ends with a slash, a number has yet to be generated."""
         key = self.given_key(value, key)
         return self.prefix if key is None else self.existing_id(key, is_for_write=True)
 
     def given_key(self, value: Any, key: Key | None) -> Key | None:
+        """Return the key that the caller has given, or else the value's own, or None if an id has to be generated."""
         if key is None:
             key = self.own_key(value)
         elif not isinstance(key, str) and (own := self.model.fixed_key_of(value)) not in (None, key):
-            # It would be read with its own id, and its next put would replace that document.
+            # The object would be read back with its own id, and its next put would replace the document with that id.
             raise InvalidArgument(f"the id must match the object's own id {own}, got {key}")
         return None if key == "" else key
 
@@ -133,7 +139,10 @@ class Documents(Generic[T]):
     # ---- reads
 
     def holds(self, stored: Stored) -> bool:
-        """A document that has expired is gone, although the next sweep has yet to delete it."""
+        """Return whether a stored document belongs to this collection and has not expired.
+
+        An expired document counts as gone, even if the background work has not deleted it yet.
+        """
         if self.name and stored.collection != self.name and folded(stored.collection) != folded(self.name):
             return False
         return not self.has_expired(stored)
@@ -142,6 +151,7 @@ class Documents(Generic[T]):
         return self.database.has_expired(stored)
 
     def find(self, key: Key, read: Callable[[str], Stored | None]) -> Stored | None:
+        """Return the document of this collection that a key names, or None. `read` reads one document by its id."""
         id = key if type(key) is str else self.id_of(key)
         stored = read(id)
         # find() is faster than `in`, which first tries to take its operand for an integer.
@@ -154,7 +164,10 @@ class Documents(Generic[T]):
         return stored if stored is not None and self.holds(stored) else None
 
     def guard(self, keys: Iterable[Key], versions: Iterable[Stored | None]) -> None:
-        """Let the transaction in whose function these keys were read, if there is one, depend on the results."""
+        """Inside the function of a transaction, make its commit check that these keys still give these results.
+
+        For a key that gave None, all ids that it may name are checked. Outside a transaction, this does nothing.
+        """
         if (running := self.database.running_transaction()) is None:
             return
         for key, stored in zip(keys, versions, strict=True):
@@ -166,7 +179,7 @@ class Documents(Generic[T]):
                 running.note_outside(id, "" if other is None or self.holds(other) else other.change_vector)
 
     def guard_included(self, included: Mapping[str, msgspec.Raw]) -> None:
-        """The same for the documents that a query has included, by id."""
+        """Do what `guard` does for the documents that a query has included, which are given by id."""
         if (running := self.database.running_transaction()) is not None:
             for id, text in included.items():
                 running.note_outside(id, "" if (stored := received(text)) is None else stored.change_vector)
@@ -181,7 +194,9 @@ class Documents(Generic[T]):
         return DocumentDoesNotExist(f"document '{self.id_of(key)}' does not exist{self.name and ' in '}{self.name}")
 
     def find_many(self, keys: Iterable[Key], is_for_write: bool = False) -> list[Stored | None]:
-        """Read documents in one request. For a write, that goes to where the write will go."""
+        """Read the documents of some keys in one request. With `is_for_write`, ask the node that the write will
+        go to.
+        """
         wanted = [self.ids_for(each) for each in keys]
         load = Load(tuple({folded(id): id for ids in wanted for id in ids}.values()))
         if not wanted:
@@ -193,6 +208,7 @@ class Documents(Generic[T]):
         return [found.get(folded(ids[0])) or found.get(folded(ids[-1])) for ids in wanted]
 
     def translated(self, text: str, parameters: Mapping[str, Any]) -> str:
+        """Return an RQL query adapted to the collection's class, if it has one (`querying/translation.py`)."""
         if not self.model.shapes:
             return text
         from pynori.api.querying.translation import translated
@@ -211,7 +227,10 @@ class Documents(Generic[T]):
     # ---- writes
 
     def body_for(self, value: Any, members: Members | bytes, id: str) -> bytes:
-        """members: or the result of `Model.usual_text`."""
+        """Return the JSON with which to store a value under an id, and write that id into the value's own field for it.
+
+        `members` is the result of `Model.members`, or the bytes from its fast path `Model.usual_text`.
+        """
         if isinstance(members, bytes):
             if (attribute := self.model.id_attribute) is None or getattr(value, attribute, None) == id:
                 return members[:-1] + self._ending
@@ -226,7 +245,10 @@ class Documents(Generic[T]):
         fields: Mapping[str, Any],
         expected: str | None = None,
     ) -> tuple[Written, bytes]:
-        """Write what `changed` makes of a document; returns that too. After a conflict, threads try in turn."""
+        """Read a document, change it with `changed`, and write it. Return the result of the write and the new JSON.
+
+        Unless a change vector is `expected`, this is repeated if another write intervenes.
+        """
         if isinstance(change, Mapping):
             fields, change = {**change, **fields}, None
         elif change is not None and not callable(change):
@@ -242,7 +264,11 @@ class Documents(Generic[T]):
         return attempt() if expected is not None else self.database.backend.retried(self.id_of(key), attempt)
 
     def divided(self, fields: Mapping[Any, Any]) -> tuple[Assignments | None, Mapping[str, Any]]:
-        """The new values of an update for `changed`: as a function if they need the object, or else as they are."""
+        """Prepare the new values of an update for `changed`.
+
+        If they are constants for top-level fields, return (None, fields). If any is nested or computed, return (an
+        `Assignments` for all of them, {}).
+        """
         if not are_plain(fields):
             from pynori.api.querying.assignments import Assignments
 
@@ -259,7 +285,11 @@ class Documents(Generic[T]):
         model: Model[Any] | None = None,
         assignments: Assignments | None = None,
     ) -> bytes:
-        """The text of a document with fields set and a function applied. All else stays as it is stored."""
+        """Return the JSON of a document after setting `fields`, applying `assignments` and calling `change`, in that
+        order.
+
+        Everything else stays as it is stored. `model` replaces the collection's own.
+        """
         model = model or self.model
         members, metadata = stored_members(stored.json)
         if fields:
@@ -281,14 +311,17 @@ class Documents(Generic[T]):
         return body_of(members | {METADATA: metadata}, stored.collection)
 
     def with_renewed_defaults(self, stored: Stored, body: bytes) -> bytes:
-        """A new text of a document, such that the object which an update returns equals that of the next read."""
+        """Add to a document's new JSON the missing fields whose default differs at each read, such as a UUID.
+
+        The object that an update returns then equals the one that the next read returns.
+        """
         if not self.model.renews_defaults:
             return body
         members, metadata = stored_members(body)
         return body_of(self.model.with_renewed_defaults(members, stored.id) | {METADATA: metadata}, stored.collection)
 
     def object_of(self, written: Written, body: bytes) -> T:
-        """The object of the version that was just written."""
+        """Return the object for the version that was just written."""
         return self.model.read(ReceivedDocument.written(written, body))
 
 
@@ -297,7 +330,11 @@ def _metadata_of(value: Any) -> Members:
 
 
 def _result_of(change: Change, value: Any, model: Model[Any]) -> Any:
-    """The value after the function of an update. What it returns by accident must not replace the document."""
+    """Call the function of an update, and return the object to store: the one that it returns, or else `value`.
+
+    A result that looks accidental, such as that of `lambda d: d.pop("x")`, is refused, so that it cannot replace the
+    document.
+    """
     parts = _parts_of(value)
     returned = change(value)
     if returned is None or returned is value:
@@ -319,7 +356,7 @@ def _result_of(change: Change, value: Any, model: Model[Any]) -> Any:
 
 
 def _parts_of(value: Any) -> dict[int, Any]:
-    """By their ids, the objects and JSON strings inside a value, at any depth."""
+    """Return the objects inside a value at any depth, and the strings that may be JSON objects, by their `id()`."""
     found: dict[int, Any] = {}
     waiting = [value]
     while waiting:

@@ -1,4 +1,8 @@
-"""The attachments, counters, time series and revisions of one document, and the state of an index."""
+"""The public classes for a document's *extensions*: its attachments, counters, time series and revisions.
+
+Each class is a handle for one document, and calls the backend's `Operations`. Every call first looks the document up,
+so it fails if that does not exist in the collection. `IndexState` is defined here too.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,8 @@ if TYPE_CHECKING:
     from numpy.typing import NDArray
 
 T = TypeVar("T")
-TIME_MIN_MS, TIME_MAX_MS = -62_135_596_800_000, 253_402_300_799_999  # the years 1 and 9999, from 1970
+# The start of the year 1 and the end of the year 9999, in milliseconds since 1970.
+TIME_MIN_MS, TIME_MAX_MS = -62_135_596_800_000, 253_402_300_799_999
 
 
 class Attachment(NamedTuple):
@@ -99,6 +104,7 @@ class _OfDocument:
 
     @property
     def _writes(self) -> Operations:
+        """The backend's operations, for a write. Raises inside the function of a transaction."""
         self._documents.database.refuse_in_transaction()
         return self._operations
 
@@ -143,7 +149,10 @@ class Attachments(_OfDocument):
 
 
 def _source_of(file: BinaryIO) -> Callable[[], Iterator[bytes]]:
-    """What gives the pieces of a file, again after a failover if it can be read twice."""
+    """Return a function that yields the content of a file in pieces.
+
+    After a failover it is called again, and starts again at the same position. That fails if the file cannot seek.
+    """
     start = file.tell() if getattr(file, "seekable", bool)() else None
     is_begun = False
 
@@ -157,13 +166,15 @@ def _source_of(file: BinaryIO) -> Callable[[], Iterator[bytes]]:
             is_begun = True
             while piece := file.read(limits.CHUNK_SIZE_BYTES):
                 yield piece
-        except OSError as error:  # it must not be taken for a lost connection
+        except OSError as error:  # An OSError would be mistaken for a lost connection.
             raise OperationFailed(f"the attachment's file cannot be read: {error}") from error
 
     return pieces
 
 
 class _Download(io.RawIOBase):
+    """A seekable stream that reads an attachment in ranges, and fails if the attachment changes meanwhile."""
+
     def __init__(self, documents: Documents[Any], id: str, attachment: Attachment) -> None:
         self._database = documents.database
         self._id = id
@@ -189,7 +200,9 @@ class _Download(io.RawIOBase):
         hash, data = self._database.backend.operations.read_attachment(self._id, name, self._offset, end)
         if hash != self._attachment.hash:
             raise ConcurrencyError(f"attachment '{name}' of document '{self._id}' has changed while it was being read")
-        if not data:  # it would pass for the end of the file, while a short range is continued by the next read
+        # No data would be mistaken for the end of the file. A short range is harmless, since the next read continues
+        # it.
+        if not data:
             raise OperationFailed(f"the response with attachment '{name}' of document '{self._id}' is incomplete")
         buffer[: len(data)] = data
         self._offset += len(data)
@@ -290,7 +303,7 @@ def _range_ms(start: Any, end: Any) -> tuple[int, int]:
 
 
 def _times_ms(times: Any) -> Any:
-    """Milliseconds since the year 1, as an array."""
+    """Convert one timestamp or many to a NumPy array of milliseconds since the year 1. Raises InvalidArgument."""
     import numpy
 
     def in_utc(each: Any) -> Any:

@@ -1,4 +1,11 @@
-"""Tells a function from another one of the same name, by its code and by the values that it has captured."""
+"""Computes a fingerprint of a function, from its code and from the values that it has captured.
+
+A finished migration is identified by its name (`migrations.py`). The fingerprint reveals when a different function is
+later passed under the same name, so that the user can be warned that it will not run.
+
+The function is first reduced to nested lists of strings that do not depend on the process (`_described`), and those are
+hashed.
+"""
 
 from __future__ import annotations
 
@@ -23,17 +30,19 @@ from pynori.api.mapping.shapes import shape_of
 from pynori.errors import InvalidArgument
 
 _SCALARS = (NoneType, str, bytes, int, float, Decimal, date, time, timedelta, UUID, Enum, PurePath, Pattern, range)
-_DEPTH_MAX = 5  # of values within values, which may form a cycle
-_ITEMS_MAX = 1_000  # of one container
+_DEPTH_MAX = 5  # Values within values may form a cycle.
+_ITEMS_MAX = 1_000  # Only this many items of one container count.
 
 
 def fingerprint_of(function: Callable[..., Any]) -> str:
-    """A hash that is the same in every process. Layout and comments do not count."""
+    """Return a hash of a function that is the same in every process. Its layout and comments do not count."""
     return hashlib.sha256(repr(_described(function, 0)).encode(errors="replace")).hexdigest()[:16]
 
 
 def _described(value: Any, depth: int) -> Any:
-    """Of an object that is no plain data, such as a database, only the class counts."""
+    """Reduce a value to nested lists of strings. Of an object that is not plain data, such as a database, only the
+    class counts.
+    """
     if isinstance(value, _SCALARS):
         return repr(value)
     if depth == _DEPTH_MAX:
@@ -50,6 +59,10 @@ def _described(value: Any, depth: int) -> Any:
 
 
 def _parts_of(value: Any, is_called: bool) -> list[Any] | None:
+    """Return the values that make up a container, a function or a model, or None for any other object.
+
+    `is_called` says that the value is the callable being fingerprinted, so its `__call__` and its attributes count.
+    """
     if isinstance(value, list | tuple):
         return list(value)
     if isinstance(value, dict):
@@ -66,7 +79,7 @@ def _parts_of(value: Any, is_called: bool) -> list[Any] | None:
 
 
 def _fields_of(value: Any) -> list[Any] | None:
-    """The class and the values of a dataclass or a similar model."""
+    """Return the class and the field values of a dataclass or a similar model, or None for any other object."""
     try:
         shape = shape_of(type(value))
     except (TypeError, NameError, InvalidArgument):  # documents could not be read as this class
@@ -83,7 +96,9 @@ def _captured_by(function: FunctionType) -> list[Any]:
 
 
 def _code_of(function: FunctionType) -> str:
-    """The statements, or without a source the names and constants."""
+    """Return a normalized form of a function's statements or, if its source is not available, its names and
+    constants.
+    """
     try:
         definition = ast.parse(textwrap.dedent(inspect.getsource(function.__code__))).body[0]
     except (OSError, TypeError, SyntaxError, IndexError):

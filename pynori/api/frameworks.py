@@ -1,8 +1,12 @@
-"""Lets `json.dumps`, FastAPI, Flask and Django serialize results as JSON arrays.
+"""Lets `json.dumps`, FastAPI, Flask and Django serialize our results and collections as JSON arrays.
 
-Results cannot be a `list`, since pyarrow and Polars would then not read them as a table. FastAPI has a table of
-encoders. The module `json` has no protocol for other sequences, only the method `default` that raises TypeError, which
-Django's encoder calls last and Flask replaces with its own. Those two are extended, for our classes alone.
+`Results` cannot be a subclass of `list`, because pyarrow and Polars would then not read it as a table. But JSON
+encoders do not accept other sequences, so `teach` patches them:
+
+- FastAPI has a table of encoders by type, to which the class is added.
+- The module `json` calls `JSONEncoder.default` for an unknown type, which raises TypeError. Django's encoder ends by
+  calling that method too, and Flask has one of its own. Both methods are wrapped, in a way that affects only our
+  classes.
 """
 
 from __future__ import annotations
@@ -23,7 +27,11 @@ _extended: set[type] = set()
 
 
 def teach(kind: type[Iterable[Any]]) -> None:
-    """Call it whenever an object of the class is made. It is quick unless a module was imported since."""
+    """Make the encoders that are loaded accept a class.
+
+    Call it whenever an object of the class is created, since a framework may have been imported meanwhile. It is fast
+    unless some module has been.
+    """
     if _taught.get(kind) == len(sys.modules):
         return
     with _lock:
@@ -42,6 +50,7 @@ def _teach_encoders(kind: type[Iterable[Any]]) -> None:
 
 
 def _extend(encoder: Any, bind: Callable[[Callable[..., Any]], object]) -> None:
+    """Wrap the method `default` of an encoder class, once. `bind` turns the wrapper into the right kind of method."""
     if encoder is None or encoder in _extended:
         return
     _extended.add(encoder)

@@ -1,4 +1,7 @@
-"""Functions that sessions call at their steps. They may change what they get; an exception stops the step."""
+"""Hooks, which are functions that a session calls before a store, a delete or a query, and after a save.
+
+A hook may change the event that it is given. If it raises an exception, the operation is aborted.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,10 @@
-"""Migrations: a function that is applied to each document once, with a record of how far it has come."""
+"""Implements `Collection.migrate`, which applies a function to each document of a collection exactly once.
+
+The documents are processed in steps, in the order of their ids. A *record*, which is a document in the collection
+`@migrations`, holds the last id that is done. Each step updates the record in the same transaction as its documents,
+and expects the record's change vector. So an interrupted migration resumes where it stopped, and processes that run it
+concurrently never repeat a step.
+"""
 
 from __future__ import annotations
 
@@ -25,9 +31,10 @@ Function = Callable[[Document], object]
 
 
 def migrate(documents: Documents[Any], function: Function, name: str) -> int:
-    """Run a migration unless it has finished. A function that differs from the record may be an edited one.
+    """Run a migration unless it has finished, and return how many documents this call has changed.
 
-    It goes in the order of the ids. Each step notes its last id in its own transaction, so it happens once.
+    If it has finished with a function that has another fingerprint, warn. An unfinished one goes on with the new
+    function, which may be a corrected version.
     """
     record_id, fingerprint = f"{MIGRATIONS}/{documents.name}/{name}", fingerprint_of(function)
     database = documents.database
@@ -55,7 +62,8 @@ def migrate(documents: Documents[Any], function: Function, name: str) -> int:
             "Last": step[0] if step else "",
             "Changed": state["Changed"] + len(commands),
             "Finished": wire_time(SystemClock().now()) if len(step) == len(ids) else None,
-            "Function": [fingerprint, fingerprint_of(function)],  # it may change what it has captured
+            # Running the function may change its captured values, so record its fingerprint both before and now.
+            "Function": [fingerprint, fingerprint_of(function)],
         }
         progress = Command(record_id, body_of(note, MIGRATIONS), "" if record is None else record.change_vector)
         try:
@@ -71,6 +79,7 @@ def migrate(documents: Documents[Any], function: Function, name: str) -> int:
 
 
 def _migrated(documents: Documents[Any], function: Function, stored_versions: Iterable[Stored]) -> list[Command]:
+    """Apply the function to some documents, and return the puts for those that it has changed."""
     versions = []
     for stored in stored_versions:
         try:
@@ -87,9 +96,11 @@ def _migrated(documents: Documents[Any], function: Function, stored_versions: It
 
 
 def _check(documents: Documents[Any], versions: list[tuple[Stored, ReceivedDocument]]) -> None:
-    """A result need not fit the class, since a later migration may complete it. Two misfits are mistakes, though.
+    """Raise DocumentDoesNotFit for a result of the migration that is evidently a mistake.
 
-    One did fit before. The other lacks a field that the function has added to a document which it has thus completed.
+    In general a result need not fit the class, since a later migration may complete it. There are two exceptions. One
+    is a document that did fit before. The other lacks a required field that the function has added to another document,
+    which became valid by that.
     """
     misfits = {after.id: error for _, after in versions if (error := _misfit(documents, after)) is not None}
     if not misfits:

@@ -1,7 +1,16 @@
-"""Turns the objects of a collection into documents and back: dicts, dataclasses, attrs, msgspec and pydantic models.
+"""Converts the objects of a collection to documents and back.
 
-A field `id` of a class is the id of the document. It is stored like any other field, so RQL can name it. What is
-stored for an object is read again first, so that a value comes back equal or is refused.
+`Model` does this for plain dicts, and defines the interface. `ClassModel` does it for dataclasses, TypedDicts, and
+attrs, msgspec and pydantic models, with the help of `mapping/`. It follows three rules:
+
+- Whatever is stored for an object is first read back, so that a value either comes back equal or is refused.
+- An update changes only the properties that the program has changed. The rest stays as it is stored.
+- A field `id` of the class is the id of the document. It is also stored like any other field, so RQL can name it.
+
+Some terms recur. *Members* are the top-level properties of a document, mostly as undecoded JSON. A `Shape` describes a
+class. A class is *passive* if it has no code, such as a validator, that could check or change a field. A document is
+*foreign* if its `@class` or its tag field names a *relative*, which is another class of the same hierarchy or union
+(`mapping/relatives.py`). A default is *renewed* if it differs at each read, like a random UUID.
 """
 
 from __future__ import annotations
@@ -41,21 +50,23 @@ ID_FIELDS = ("id", "Id")
 
 
 class Model(Generic[T]):
-    """How documents become dicts. Subclasses make objects."""
+    """The model of a collection without a class, whose documents are dicts. It is also the base class of
+    `ClassModel`.
+    """
 
     kind: Any = Any
     shapes: tuple[Shape, ...] = ()  # of the class, or of the members of a union
     collection: str | None = None  # where its objects go unless the caller says otherwise
-    is_passive = True  # as of a Shape
-    id_attribute: str | None = None  # that receives the id of the document
+    is_passive = True  # Whether all of its classes are passive.
+    id_attribute: str | None = None  # The string field that receives the id of the document.
     has_id = True  # a value may carry its id
 
     def read(self, stored: Stored) -> T:
-        """Raises: DocumentDoesNotFit."""
+        """Return the object for a stored document. Raises DocumentDoesNotFit."""
         return Document.of(stored)  # type: ignore[return-value]  # cast() would be one more call
 
     def convert(self, stored: Stored) -> T:
-        """As `read`, also of a document that is marked as the object of a sibling class."""
+        """As `read`, but also read a foreign document as this class, by ignoring its `@class`."""
         if len(self.shapes) != 1 or stored.json.find(b'"@class"') < 0 or not self.is_foreign(stored):
             return self.read(stored)
         members = members_of(stored.json)
@@ -63,27 +74,32 @@ class Model(Generic[T]):
         return self.read(ReceivedDocument.written(stored, to_json(members)))
 
     def salvage(self, stored: Stored) -> dict[str, Any]:
-        """The fields of a document that does not fit, by attribute: each with its type if it can have that."""
+        """Return the fields of a document that does not fit the class, by attribute.
+
+        Each value has its declared type if it can be read as that, and is plain JSON data otherwise.
+        """
         return {}
 
     def is_foreign(self, stored: Stored) -> bool:
-        """Whether a document is marked as the object of another class."""
+        """Return whether a document is marked as an object of a relative of this class."""
         return False
 
     def belongs_to_other_class(self, stored: Stored) -> bool:
-        """As `is_foreign`, or marked as the object of a class that the program has but does not relate to this one."""
+        """Return whether a document is foreign, or is marked with an unrelated class that the program has defined."""
         return False
 
     def relatives(self) -> set[str]:
-        """The names in `@class` that mark a document as foreign."""
+        """Return the names in `@class` that mark a document as foreign."""
         return set()
 
     def own_names(self) -> set[str]:
-        """The names in `@class` that stand for its own classes."""
+        """Return the names in `@class` that stand for this model's classes and their subclasses."""
         return set()
 
     def library_tags(self) -> list[tuple[str, Any]]:
-        """The properties and values that its classes store in the place of `@class`, as msgspec's tagged structs do."""
+        """Return the (property, value) pairs that the classes store instead of `@class`, as msgspec's tagged structs
+        do.
+        """
         return []
 
     @property
@@ -92,28 +108,32 @@ class Model(Generic[T]):
         return False
 
     def has_tagged_relatives(self) -> bool:
-        """Whether a property of the library's own may mark it so."""
+        """Return whether a tag field, rather than `@class`, may mark a document as foreign."""
         return False
 
     def dump(self, value: Any) -> Members:
-        """The JSON text of each property of a value, unchecked. Raises: InvalidArgument."""
+        """Return the JSON of each property of a value, without reading it back. Raises InvalidArgument."""
         return members_of(_object_text(value, None))
 
     def usual_text(self, value: Any) -> bytes | None:
-        """The fast path of `members`: the JSON of a value that has properties and no metadata; otherwise None."""
+        """The fast path of `members`. Return the JSON of a value that has properties and no metadata, and otherwise
+        None.
+        """
         text = _object_text(value, None) if type(value) is dict and METADATA not in value else b"{}"
         return None if text == b"{}" else text
 
     def usual_texts(self, values: Sequence[Any]) -> list[bytes] | None:
-        """The same for many values, if that is faster than one by one."""
+        """Return the `usual_text` of each value, or None if there is no faster way than one by one."""
         return None
 
     def usual_bodies(self, values: Sequence[Any], collection: str) -> list[bytes] | None:
-        """As `usual_texts`, but whole documents, for values that have no id."""
+        """As `usual_texts`, but return complete documents with their metadata. It works only for values without
+        an id.
+        """
         return None
 
     def members(self, value: Any) -> Members:
-        """The properties to store for a value, with its metadata as a dict. Raises: InvalidArgument."""
+        """Return the properties to store for a value, with its metadata as a dict. Raises InvalidArgument."""
         members = self.dump(value)
         if isinstance(value, Document):
             members[METADATA] = dict(value.metadata)
@@ -124,9 +144,9 @@ class Model(Generic[T]):
         return members
 
     def with_changes(self, baseline: Baseline, value: T, id: str, is_new: bool = False) -> Members:
-        """The stored properties, with what has changed in a value since it was read.
+        """Return the stored properties, merged with whatever has changed in a value since it was read.
 
-        is_new: the value is another object than the one that was read.
+        `is_new` says that the value is not the object that was read, but one that replaces it.
         """
         after = self.dump(value)
         return self.checked(baseline, baseline.merged(after), after, value, id, is_new)
@@ -134,15 +154,18 @@ class Model(Generic[T]):
     def checked(
         self, baseline: Baseline, merged: Members, after: Members, value: T, id: str, is_new: bool = False
     ) -> Members:
-        """The properties to store, given those that are meant to hold a changed value whose `dump` is `after`."""
+        """Verify that the properties `merged` are read back as the changed `value`, and return the properties to store.
+
+        `after` is the value's `dump`. A class may have to correct some properties, or add those that it derives.
+        """
         return merged
 
     def reread(self, members: Members, id: str) -> Members:
-        """The `dump` of the object that some properties are read as."""
+        """Read some properties as an object, and return that object's `dump`."""
         return members
 
     def refresh(self, value: T, members: Members, id: str) -> None:
-        """Set the fields of a value that the class converts or derives when it reads these properties of it."""
+        """Update a value in place with the fields that the class converts or derives when it reads these properties."""
 
     @property
     def renews_defaults(self) -> bool:
@@ -150,18 +173,21 @@ class Model(Generic[T]):
         return False
 
     def with_renewed_defaults(self, members: Members, id: str, value: T | None = None) -> Members:
-        """Adds the missing fields whose default differs at each read, such as a UUID. value: supplies them."""
+        """Return the properties with the missing fields whose default differs at each read, such as a UUID.
+
+        Their values are taken from `value`, if it is given.
+        """
         return members
 
     def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
-        """The stored properties with some fields set. Raises: InvalidArgument."""
+        """Return the stored properties with some fields set, given by attribute. Raises InvalidArgument."""
         return stored | self.dump(fields)
 
     def check_fields(self, fields: Mapping[str, Any]) -> None:
         """Refuse new values that no document could take, before one is read. Raises: InvalidArgument."""
 
     def field(self, attribute: str) -> FieldShape:
-        """Raises: InvalidArgument."""
+        """Return the field with this attribute name. Raises InvalidArgument if the class has none."""
         return FieldShape(attribute, attribute, Any)
 
     def is_plain(self, attribute: str) -> bool:
@@ -169,12 +195,15 @@ class Model(Generic[T]):
         return True
 
     def key_of(self, value: Any, collection: str) -> Key | None:
-        """The id that a value carries."""
+        """Return the key that a value carries for itself, or None."""
         is_whole = isinstance(value, Document) and "@projection" not in value.metadata
         return value.id or None if is_whole and folded(value.collection) == folded(collection) else None
 
     def fixed_key_of(self, value: Any) -> Key | None:
-        """The number or UUID in a field `id`, which cannot follow the id of the document as a text does."""
+        """Return the number or UUID in a value's field `id`, or None.
+
+        Unlike a string, such a field cannot be set to whatever id the document gets.
+        """
         return None
 
     def note_id(self, value: Any, members: Members, id: str) -> None:
@@ -188,7 +217,7 @@ class Model(Generic[T]):
 
 
 class ClassModel(Model[T]):
-    """How documents become the objects of a class, or of a union of classes."""
+    """The model of a collection whose documents are the objects of a class, or of a union of classes."""
 
     def __init__(self, kind: Any) -> None:
         self.kind = kind
@@ -210,7 +239,7 @@ class ClassModel(Model[T]):
         self._is_tagged = all(map(relatives.tag_of, self.shapes))
         self._title = " | ".join(each.of.__name__ for each in self.shapes)
         self._classes = tuple(each.of for each in self.shapes if each.library != "typed dict")
-        self._has_good_aliases = False  # checked at the first write, for any class may read
+        self._has_good_aliases = False  # Checked at the first write, because a class with bad aliases may still read.
         self.collection = "And".join(sorted(plural(each.of.__name__) for each in self.shapes))
         self.is_passive = all(each.is_passive for each in self.shapes)
         first = self.shapes[0].by_attribute
@@ -220,11 +249,11 @@ class ClassModel(Model[T]):
         self._id_is_text = any(shapes.bare(each) in (str, Any) for each in id_kinds)
         self.id_attribute = self._id.attribute if self._id and self._id_is_text else None
         config = getattr(kind, "model_config", {})
-        # Such a class passes over the metadata by itself.
+        # The class, if it can be loaded from a document's whole JSON because it ignores `@metadata`. Otherwise None.
         self._reads_whole = (
             kind if kind in self._classes and self.is_passive and config.get("extra") in (None, "ignore") else None
         )
-        # pydantic's own JSON of such a class needs no repair.
+        # The class, if the JSON that pydantic writes for it can be stored as it is. Otherwise None.
         self._writes_itself = kind if is_pydantic(kind) and all(map(_is_simple, shapes.types_within(kind))) else None
 
     def read(self, stored: Stored) -> T:
@@ -274,7 +303,7 @@ class ClassModel(Model[T]):
         return mark is not None and relatives.has_class_named(mark, self.shapes[0].of)
 
     def _other_mark(self, stored: Stored) -> str | None:
-        """The name in `@class`, unless it is one of its own."""
+        """Return the name in a document's `@class`, or None if there is none or it is one of this model's classes."""
         if stored.json.find(b'"@class"') < 0:
             return None
         name = decode(bytes(members_of(stored.json).get(codec.CLASS, b"null")))
@@ -299,12 +328,16 @@ class ClassModel(Model[T]):
 
     @property
     def _tags(self) -> list[tuple[str, Any]]:
-        """Those of the classes, if each has one."""
+        """The tag of each class and subclass, as (property, value), or [] unless all declared classes have one."""
         if not self._is_tagged:
             return []
         return list(filter(None, (relatives.tag_of(shape) for base in self.shapes for shape in base.family())))
 
     def _made_of(self, members: Members, id: str, what: str = "the value") -> T:
+        """Build an object from properties, with `id` in its id field unless that is "".
+
+        Raises DocumentDoesNotFit, whose message begins with `what`.
+        """
         if id and self._id is not None and self._id_is_text:
             members = {**members, self._id.name: id}
         try:
@@ -325,7 +358,11 @@ class ClassModel(Model[T]):
         return members_of(_object_text(value, self._dump, type(value) is self._writes_itself))
 
     def members(self, value: Any) -> Members:
-        """Also raises DocumentDoesNotFit. Of a mapping, or an object of another class, the class makes its own."""
+        """Return the properties to store, after checking that they are read back as the value. Raises
+        DocumentDoesNotFit.
+
+        A mapping, or an object of another class, is first converted to an object of this class.
+        """
         if (usual := self.usual_text(value)) is not None:
             return members_of(usual)
         is_own = isinstance(value, self._classes)
@@ -354,7 +391,7 @@ class ClassModel(Model[T]):
         return document
 
     def usual_text(self, value: Any) -> bytes | None:
-        """Only of an object of the class whose text is read back equal."""
+        """Return the JSON of an object of exactly this class if it is read back equal, and otherwise None."""
         if type(value) is not self._reads_whole or not self._has_good_aliases:
             return None
         text = _object_text(value, self._dump, type(value) is self._writes_itself)
@@ -443,7 +480,11 @@ class ClassModel(Model[T]):
         return Reading(value, self.dump(value))
 
     def _derived(self, stored: Members, after: Members, again: Members, id: str) -> Members:
-        """What a change makes the class read differently. after, again: two readings of the changed document."""
+        """Return the properties that the class reads differently after a change than it did from `stored`.
+
+        `after` and `again` are two separate readings of the changed document. A property that differs between them is
+        renewed at each read, and is left out.
+        """
         try:
             before = self.dump(self._made_of(stored, id))
         except DocumentDoesNotFit:
@@ -451,10 +492,13 @@ class ClassModel(Model[T]):
         return {name: text for name, text in after.items() if before.get(name) != text == again.get(name)}
 
     def _is_renewed(self, stored: Members, before: Members, field: FieldShape, id: str) -> bool:
+        """Return whether reading `stored` once more gives a field another value than it has in `before`."""
         return bool(self.dump(self._made_of(stored, id)).get(field.name) != before.get(field.name))
 
     def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
-        """The document need not be valid before, so that an update can repair it."""
+        """Set fields, and validate the result. The document need not be valid before, so that an update can
+        repair it.
+        """
         owner = self._own_shape(stored, fields, id)
         own_fields = {} if owner is None else owner.by_attribute
         named = [own_fields.get(attribute) or self.field(attribute) for attribute in fields]
@@ -494,7 +538,9 @@ class ClassModel(Model[T]):
         return with_upgraded_fields(shape, stored, updated, changed, partial(self.reread, id=id))
 
     def _own_shape(self, stored: Members, attributes: Iterable[str], id: str) -> Shape | None:
-        """The class of a document, if that decides how one of some fields is stored."""
+        """Return the shape of a document's own class, if the model's classes declare one of these fields
+        differently.
+        """
         if not all(map(self._is_declared_alike, attributes)):
             with contextlib.suppress(DocumentDoesNotFit):
                 return shape_of(type(self._made_of(stored, id)))
@@ -515,7 +561,10 @@ class ClassModel(Model[T]):
         return has_one_name and field.is_stored and not field.is_constrained and not field.is_custom
 
     def check_fields(self, fields: Mapping[str, Any]) -> None:
-        """Validators need a whole object, and a subclass may have other types: then a document has to decide."""
+        """Check new values against their types, where that is possible without a document.
+
+        It is not if the class has validators, which need a whole object, or subclasses, which may declare other types.
+        """
         shape, *others = self._family()
         for attribute, value in fields.items():
             field = self.field(attribute)
@@ -537,7 +586,9 @@ class ClassModel(Model[T]):
         raise InvalidArgument(no_such_field(self._title, attribute, self.shapes[0].by_attribute))
 
     def field_text(self, field: FieldShape, value: Any) -> msgspec.Raw:
-        """The JSON of a new value for a field. Raises: InvalidArgument."""
+        """Return the JSON of a new value for a field. Raises InvalidArgument, also if the value would not be
+        read back.
+        """
         if not field.is_stored:
             raise InvalidArgument(f"{self._title} excludes its field '{field.attribute}' from what is stored")
         try:
@@ -546,7 +597,7 @@ class ClassModel(Model[T]):
             raise unwritable(f"{error} - in `{field.attribute}`") from error
         has_bytes = self.shapes[0].library == "pydantic" and bytes in shapes.types_within(field.kind)
         if type(value) not in (str, int, bool) and not field.is_custom and not has_bytes:
-            with contextlib.suppress(*codec.MISFITS):  # the class itself judges that
+            with contextlib.suppress(*codec.MISFITS):  # Whether the value fits is left to the class.
                 if loss := loss_of(value, field_loader(field)(text), field.kind, True):
                     raise self._lossy(loss._replace(path=field.attribute + loss.path))
         return msgspec.Raw(text)
@@ -589,7 +640,7 @@ DICTS: Model[Any] = Model()
 
 
 def model_of(kind: Any) -> Model[Any]:
-    """Raises: InvalidArgument for a class whose fields are not known."""
+    """Return the model for a class or a union of classes. Raises InvalidArgument if its fields cannot be found out."""
     if isinstance(kind, str):
         raise InvalidArgument(f"expected a class, got the name {kind!r:.60}. For documents as they are, pass dict.")
     if not isinstance(kind, type) and len(shapes.options_of(kind)) < 2:
@@ -621,6 +672,7 @@ def register_type(kind: type[T], encode: Callable[[T], Any], decode: Callable[[A
 
 
 def no_such_field(owner: str, name: str, known: Iterable[str]) -> str:
+    """Return the error message for an unknown field, with a suggestion if a known name is similar."""
     import difflib
 
     close = difflib.get_close_matches(name, known := list(known), 1)
@@ -654,6 +706,7 @@ def _updated(id: str) -> str:
 
 
 def _is_simple(kind: Any) -> bool:
+    """Return whether pydantic writes a type exactly as this API stores it. The types inside it are not checked."""
     is_container = shapes.is_sequence(kind) or shapes.is_mapping(kind) or shapes.options_of(kind) != [kind]
     return (
         kind in (str, int, float, bool, type(None), date, datetime, UUID)
@@ -668,6 +721,7 @@ def _is_simple(kind: Any) -> bool:
 
 
 def _object_text(value: Any, dump: codec.Dumper | None, writes_itself: bool = False) -> bytes:
+    """Return the JSON of a value, which must be an object. With `writes_itself`, pydantic's serializer may be used."""
     try:
         made = value if dump is None else dump(value)
         is_own = writes_itself and made is value
@@ -680,7 +734,7 @@ def _object_text(value: Any, dump: codec.Dumper | None, writes_itself: bool = Fa
 
 
 def _culprit(value: Any, error: Exception) -> str:
-    """Names the first field that cannot be written."""
+    """Return a suffix for an error message that names the first field which cannot be written, or ""."""
     if " - in `" in str(error) or isinstance(error, RecursionError):
         return ""
     shape = shape_of(type(value))
@@ -694,7 +748,10 @@ def _culprit(value: Any, error: Exception) -> str:
 
 
 def _drop_other_names(members: Members, fields: Iterable[FieldShape], shape: Shape) -> None:
-    """The old value of a field under another alias might win over the new one. An alias may also be a field itself."""
+    """Remove the properties under the aliases of some changed fields, or an old value might win over the new one.
+
+    An alias that is the name of another field is kept.
+    """
     own_names = {field.name for field in shape.fields}
     for name in (name for each in fields for name in each.other_names):
         if name not in own_names:
@@ -702,7 +759,7 @@ def _drop_other_names(members: Members, fields: Iterable[FieldShape], shape: Sha
 
 
 def _check_aliases(kind: Any) -> None:
-    """Raises: InvalidArgument for a pydantic field, at any depth, that would not be read where it is written."""
+    """Raise InvalidArgument if a pydantic field, at any depth, is written under a name from which it is not read."""
     for shape in filter(None, map(shape_of, shapes.types_within(kind))):
         config = getattr(shape.of, "model_config", {})
         by_name = config.get("populate_by_name") or config.get("validate_by_name")

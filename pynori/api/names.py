@@ -1,4 +1,4 @@
-"""Names: the collections of classes and ids, and how names are compared and quoted."""
+"""Derives the names of collections from classes and ids, and compares, validates and quotes names."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ NAMES_CACHED = 256
 IRREGULAR = {"Child": "Children", "Man": "Men", "Person": "People", "Woman": "Women"}
 _LAST_WORD = re.compile(r"[A-Z]?[^A-Z]*$")
 _ID = re.compile(r"[^\x00-\x1f\x7f-\x9f\ud800-\udfff]+")
-_NAME = re.compile(r"[^\W\d_](?:[^\W\d]|-){0,63}")  # without digits: a prefix with a number names no kind of things
+# A prefix of ids that can name a collection. One with a digit is unlikely to be meant as such.
+_NAME = re.compile(r"[^\W\d_](?:[^\W\d]|-){0,63}")
 
 
 @lru_cache(NAMES_CACHED)
 def plural(class_name: str) -> str:
-    """The collection of a class: Products, Companies, Addresses, SalesPeople. A name such as Settings stays."""
+    """Return the collection for a class name, such as Products, Companies or SalesPeople. A plural like
+    Settings stays.
+    """
     name = class_name.partition("[")[0]
     start = _LAST_WORD.sub("", name)
     if (irregular := IRREGULAR.get(name[len(start) :])) is not None:
@@ -32,7 +35,7 @@ def plural(class_name: str) -> str:
 
 
 def collection_of_id(id: str) -> str | None:
-    """Users for `users/1`; None for an id that does not begin with a word and a slash."""
+    """Return `Users` for `users/1`, or None for an id that does not begin with a word and a slash."""
     if not isinstance(id, str):
         raise InvalidArgument(f"an id must be a string such as 'users/1', got {id!r:.60}")
     prefix, slash, _ = str.__str__(id).partition("/")
@@ -45,7 +48,10 @@ def _collection_of_prefix(prefix: str) -> str | None:
 
 
 def folded(name: str) -> str:
-    """An id or a collection as the engine compares it. `str.lower` differs for Turkish and Greek letters."""
+    """Return an id or a collection name in lower case, as the engine compares it.
+
+    `str.lower` gives other results for some Turkish and Greek letters.
+    """
     if name.isascii():
         return name.lower()
     from pynori.text.filters import lower
@@ -59,5 +65,5 @@ def is_possible_id(id: str) -> bool:
 
 
 def quoted(name: str) -> str:
-    """A name as a string of RQL."""
+    """Return a name as an RQL string literal."""
     return "'" + name.replace("\\", "\\\\").replace("'", "\\'") + "'"

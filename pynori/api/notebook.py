@@ -1,4 +1,4 @@
-"""How results and databases show in a notebook. Every text of a document is escaped."""
+"""Displays results and databases in a Jupyter notebook. All text from documents is escaped for HTML."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Browsable(Protocol):
 
 
 def announce(database: Browsable) -> None:
-    """In the kernel of a notebook, print where the page of a database is."""
+    """If this is the kernel of a notebook, print the URL of the database's Studio."""
     get_ipython = loaded("IPython", "get_ipython")
     if get_ipython is not None and hasattr(get_ipython(), "kernel"):
         try:
@@ -25,7 +25,10 @@ def announce(database: Browsable) -> None:
 
 
 def table_html(columns: Mapping[str, Sequence[Any]], total: int, noun: str, title: str = "") -> str:
-    """total: the number of rows, with those that are not shown. noun: what a row is."""
+    """Return an HTML table with a row count below it.
+
+    `total` is the number of rows, including those that are not shown. `noun` is the word for one row in that count.
+    """
     rows = list(zip(*columns.values(), strict=True))
     head = "".join(f"<th>{_cell(name)}</th>" for name in columns)
     body = "".join(f"<tr>{''.join(f'<td>{_cell(each)}</td>' for each in row)}</tr>" for row in rows)

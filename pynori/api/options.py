@@ -1,4 +1,8 @@
-"""The keywords of `pynori.open`. Each is allowed for every kind of address, so only the address has to change."""
+"""The keyword arguments of `pynori.open`, and their validation.
+
+Every keyword is allowed for every kind of address, even where it has no effect. A program can then move from a folder
+to a server by changing only the address.
+"""
 
 from __future__ import annotations
 
@@ -52,15 +56,17 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     """How a database is opened."""
 
     create: bool = True  # make the database where there is none
-    timeout: float = limits.CLIENT_TIMEOUT_MS / 1_000  # seconds of each wait: for an index, a holder, a node
+    # The seconds of each wait: for an index, for the process that has a folder open, or for a node.
+    timeout: float = limits.CLIENT_TIMEOUT_MS / 1_000
     allow_stale: bool = False  # queries do not wait for their index
     embed: Embed | None = None  # turns texts into vectors in the process that holds the files
     join: bool = True  # share a folder with other processes
     read_balance: ReadBalance = "none"  # unless the server's client configuration says otherwise
-    cache: CacheMode = "checked"  # of a server's answers
+    cache: CacheMode = "checked"  # How a server's responses are cached.
     wait_for_replicas: int | Literal["majority"] = 0  # other instances that have a write before it returns
     cluster_wide: bool = False  # documents are written by consensus
-    topology_cache: bool | str | os.PathLike[str] = True  # its folder; True: the user's cache folder
+    # The folder in which the addresses of nodes are cached. True means the user's cache folder, and False no cache.
+    topology_cache: bool | str | os.PathLike[str] = True
     certificate: str | os.PathLike[str] | None = None  # the client's file for an https address, PEM or PFX
     certificate_key: str | os.PathLike[str] | None = None  # when that file does not hold the key
     certificate_password: str | None = None
@@ -69,7 +75,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     key: Key | bytes | str | None = None  # encrypts the database: 32 bytes, or their base64
 
     def __post_init__(self) -> None:
-        msgspec.structs.force_setattr(self, "key", self.database_key)  # checked, and in no repr
+        # Convert it to a Key, which validates it and keeps it out of any repr.
+        msgspec.structs.force_setattr(self, "key", self.database_key)
         if self.token is not None:
             if not isinstance(self.token, str):
                 raise InvalidArgument(f"token must be a string, got {type(self.token).__name__}")

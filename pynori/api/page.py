@@ -1,7 +1,9 @@
-"""Shows a database without a server in a browser: the files of the Studio, and the few reads that it asks for.
+"""A small HTTP server that shows an embedded database in the Studio, for `Database.studio`.
 
-It listens on loopback, which other users of the machine reach too. So its address holds a secret, which the browser
-keeps as a cookie.
+It serves the Studio's files, and imitates the few read-only routes of a real server that the Studio needs.
+
+It listens on the loopback interface, which other users of the machine can reach too. So its URL contains a random
+secret. The first response stores that in a cookie, and every request must have one or the other.
 """
 
 from __future__ import annotations
@@ -40,7 +42,7 @@ def page_path(database: str) -> str:
 
 
 class Page(ThreadingTCPServer):
-    """Serves until `close`. Raises: OSError."""
+    """The server, which runs in a thread from its creation until `close`. The constructor may raise OSError."""
 
     daemon_threads = True
 
@@ -62,7 +64,9 @@ class Page(ThreadingTCPServer):
 
     @with_our_errors
     def answer(self, path: str, query: Mapping[str, str], body: bytes) -> Any:
-        """The value for a request, or the bytes of a file; None: there is no such document."""
+        """Return the response to a request: a value to send as JSON, the bytes of a file, or None for a missing
+        document.
+        """
         backend = self.backend
         if path == "/build/version":
             return {"PynoriVersion": pynori.__version__, "IsEmbedded": True}
@@ -104,7 +108,7 @@ class _Handler(BaseHTTPRequestHandler):
     timeout = limits.CLIENT_TIMEOUT_MS / 1_000
 
     def log_message(self, format: str, *arguments: Any) -> None:
-        """The output belongs to the program."""
+        """Log nothing, because the standard streams belong to the host program."""
 
     def handle(self) -> None:
         with contextlib.suppress(OSError):  # the browser has gone

@@ -1,4 +1,8 @@
-"""Makes the requests for queries. Values travel as parameters, and never become a part of the text."""
+"""Builds the requests for RQL queries, and validates their parameters.
+
+Values are always sent as parameters, and never become a part of the query's text. A parameter is refused if the
+database would not compare it as the caller expects.
+"""
 
 from __future__ import annotations
 
@@ -20,15 +24,16 @@ from pynori.api.options import Options
 from pynori.api.values import plain, to_json
 from pynori.errors import InvalidArgument, InvalidQuery
 
-# Behind a keyword that begins a clause. A field may have the same name, but then a comparison follows.
+# Matches after a keyword that begins a clause. A field may have the same name, but then a comparison follows it.
 _NO_FIELD = r"(?=\s|[{*(])(?!\s*(?:[=<>!.\[]|(?:in|between|all\s+in)\b))"
 _CLAUSE = rf"(?i)\s*(?:$|(?:order|group)\s+by\b|(?:where|select|limit|offset|include|filter|load|as){_NO_FIELD})"
 _WHOLE = rf"(?i)\s*(?:from|declare){_NO_FIELD}"
-_DOUBTFUL = re.compile(rb"null|NaN|Infinity|[:,\[]-?\d{19}")  # JSON in which a number may not be what it was
+# Matches JSON in which a number may have been changed or lost.
+_DOUBTFUL = re.compile(rb"null|NaN|Infinity|[:,\[]-?\d{19}")
 
 
 def over(collection: str, condition: str) -> str:
-    """The whole query for a condition, with the clauses behind it, or for clauses alone."""
+    """Return the full query on a collection for a `where` condition with any further clauses, or for clauses alone."""
     if not isinstance(condition, str):
         raise InvalidQuery(
             f"a condition must be an RQL string such as 'price > $least', got a {type(condition).__name__}. "
@@ -40,7 +45,10 @@ def over(collection: str, condition: str) -> str:
 
 
 def sources_of(text: str, is_count: bool) -> str | None:
-    """The query for the documents on which a result depends. None: those are its results. Raises: InvalidQuery."""
+    """Return a query for the documents on which a count, a grouping or a similar result depends.
+
+    Return None if those are simply the query's own results. Raises InvalidQuery.
+    """
     from pynori.rql import ast, format_query, parse
 
     query = parse(text)
@@ -51,19 +59,23 @@ def sources_of(text: str, is_count: bool) -> str | None:
     if not (is_count or query.group_by or query.loads or select.distinct or has_facets):
         return None
     loaded = tuple(load.path for load in query.loads if isinstance(load.path, ast.Path))
-    where = None if query.group_by else query.where  # that of a grouping is about the groups
+    where = None if query.group_by else query.where  # The `where` of a grouping filters groups, not documents.
     sources = format_query(ast.Query(query.source, where=where, includes=loaded))
     return sources if loaded else f"{sources} select id()"
 
 
 def used_in(text: str, parameters: Mapping[str, Any]) -> dict[str, Any]:
+    """Return those parameters that a query's text refers to."""
     return {name: value for name, value in parameters.items() if re.search(_use_of(name), text)}
 
 
 def request(
     text: str, parameters: Mapping[str, Any], options: Options, page_size: int | None = None, start: int = 0
 ) -> Query:
-    """Raises: InvalidQuery and InvalidArgument, for a parameter that would not do what it seems to."""
+    """Return the request for a query.
+
+    Raises InvalidQuery for an unused parameter, and InvalidArgument for one that cannot be compared correctly.
+    """
     for name, value in parameters.items():
         if not re.search(_use_of(name), text):
             raise InvalidQuery(f"the query does not use the parameter '{name}'. Refer to it as ${name}.")
@@ -84,7 +96,10 @@ def request(
 def unchecked_request(
     text: str, parameters: object, options: Options, page_size: int | None, start: int, is_exact: bool = False
 ) -> Query:
-    """For parameters that an index compares as they are. is_exact: numbers count with all their digits."""
+    """Return the request for a query whose parameters are known to be valid.
+
+    With `is_exact`, numbers are compared with all their digits.
+    """
     body = {"Query": text, "QueryParameters": parameters}
     if not options.allow_stale:
         body |= _waiting_for(options.timeout)
@@ -103,12 +118,12 @@ def _waiting_for(timeout_s: float) -> Mapping[str, Any]:
 
 
 def waiting(timeout_ms: int) -> Mapping[str, Any]:
-    """The members of a request that waits for its index."""
+    """Return the members of a request that make it wait until its index has caught up."""
     return {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": duration_text(timeout_ms)}
 
 
 def duration_text(duration_ms: int) -> str:
-    """A duration of less than an hour, as requests spell it."""
+    """Format a duration of less than an hour as requests expect it, such as `00:01:30.000`."""
     minutes, ms = divmod(duration_ms, 60_000)
     return f"00:{minutes:02}:{ms / 1_000:06.3f}"
 
@@ -124,7 +139,10 @@ def _use_of(name: str) -> str:
 
 
 def _comparable(value: Any, name: str, text: str) -> Any:
-    """A parameter as an index compares it rightly. JSON has no infinity, and no document holds a greater number."""
+    """Return a parameter in a form that an index compares correctly, or raise InvalidArgument if there is none.
+
+    JSON has no infinity, so that becomes the largest float. No document holds a greater number.
+    """
     if hasattr(value, "tolist"):
         value = plain(value)
     if isinstance(value, float | Decimal) and not math.isfinite(value):

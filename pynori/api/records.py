@@ -1,4 +1,9 @@
-"""What another process tells of documents and writes, with the attributes of the engine's own objects."""
+"""Documents and the results of writes, as they are received from a server or from another process.
+
+In the process that has a database's files open, reads and writes return the engine's own objects. The `Received`
+classes have the same attributes, so the rest of the API can use either. The aliases `Stored`, `Item` and `Written`
+stand for both.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +40,7 @@ def metadata_of(text: bytes | msgspec.Raw) -> Metadata:
 
 
 class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):
-    """As the engine's StoredDocument."""
+    """A stored document, with the attributes of the engine's StoredDocument."""
 
     id: str
     change_vector: str
@@ -43,11 +48,13 @@ class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):
     last_modified: str
     flags: str
     json: bytes
-    etag: int = 0  # JSON does not tell it
+    etag: int = 0  # It is 0 if the document came as JSON, which has no etag.
 
     @classmethod
     def of(cls, text: bytes | msgspec.Raw, known: Metadata | None = None) -> ReceivedDocument:
-        """The document whose JSON text, with its metadata, this is. known: the metadata, if it is read already."""
+        """Wrap a document's JSON, including its metadata. `known` is that metadata, if the caller has already parsed
+        it.
+        """
         known = known or metadata_of(text)
         return cls(
             known.id or "", known.change_vector or "", known.collection or "@empty", known.last_modified or "",
@@ -56,7 +63,9 @@ class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):
 
     @classmethod
     def written(cls, known: Stored | Written, text: bytes) -> ReceivedDocument:
-        """A version with another text, such as the one that was just written."""
+        """Return a document with the id and version of `known` and with this JSON, such as the one that was just
+        written.
+        """
         return cls(known.id, known.change_vector, known.collection, known.last_modified, known.flags, text, known.etag)
 
     @property
@@ -67,14 +76,16 @@ class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ReceivedItem(ReceivedDocument, frozen=True):
-    """As the engine's StreamItem."""
+    """A document or a tombstone, with the attributes of the engine's StreamItem."""
 
     kind: str = "DOCUMENT"
     transaction: int = 0
 
 
 class ReceivedResult(msgspec.Struct, frozen=True, array_like=True):
-    """As the engine's CommandResult. A server does not tell `etag` and `transaction`."""
+    """The result of a write, with the attributes of the engine's CommandResult. A server sends no `etag` or
+    `transaction`.
+    """
 
     kind: str
     id: str

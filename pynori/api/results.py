@@ -1,4 +1,8 @@
-"""The answer to a query: a list of objects, and a table. It keeps the JSON, and makes either when it is first used."""
+"""`Results`, which a query returns, and `Answer`, the parsed response from which it is built.
+
+`Results` is both a sequence of objects and a table. It keeps each result as undecoded JSON, and builds the objects, or
+the table's columns, only when they are first used.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ Other = TypeVar("Other")
 
 
 class Answer(msgspec.Struct, rename="pascal"):
-    """The answer to a load or a query."""
+    """The response to a load or a query. Each result is still undecoded JSON."""
 
     results: list[msgspec.Raw]
     includes: dict[str, msgspec.Raw] = {}
@@ -43,7 +47,7 @@ read_answer = msgspec.json.Decoder(Answer).decode
 
 
 def fresh_answer(text: bytes, options: Options) -> Answer:
-    """Raises: RequestTimeout, when the index lacks writes and the options do not allow that."""
+    """Parse the response to a query. Raises RequestTimeout if its index was stale and the options do not allow that."""
     answer = read_answer(text)
     if answer.is_stale and not options.allow_stale:
         raise RequestTimeout(
@@ -54,12 +58,12 @@ def fresh_answer(text: bytes, options: Options) -> Answer:
 
 
 def received(text: msgspec.Raw) -> ReceivedDocument | None:
-    """A document of an answer; None where one is missing."""
+    """Return one document of a response, or None for the null that stands for a missing one."""
     return None if len(text) == len(b"null") else ReceivedDocument.of(text)
 
 
 def prefix_of(kind: type[Any]) -> str:
-    """What precedes the short keys in the default collection of a class."""
+    """Return the prefix of the ids in a class's default collection, such as `products/`."""
     collection = model_of(kind).collection
     return "" if collection is None else id_prefix(collection)
 
@@ -69,7 +73,10 @@ def _read_as(kind: type[Any], stored: Stored) -> Any:
 
 
 class _Rows(Generic[T]):
-    """The objects of results, made at their first use."""
+    """The objects of some results, built at their first use.
+
+    `read` builds the object of a whole document, and `read_part` that of a projection or a group.
+    """
 
     def __init__(self, texts: list[msgspec.Raw], read: Callable[[Stored], T]) -> None:
         self._texts = texts
@@ -88,7 +95,7 @@ class _Rows(Generic[T]):
 
 
 class _IndexName(str):
-    """`Results.index` is both the name of an index and the method of a sequence."""
+    """The value of `Results.index`: a string with the index's name, which can also be called like `list.index`."""
 
     rows: _Rows[Any]
 
@@ -113,13 +120,16 @@ class Results(Generic[T]):
     """
 
     def __init__(self, answer: Answer, read: Callable[[Stored], T], kind: Any = Any) -> None:
-        """read: makes the object of a whole document. kind: its class, which types a table."""
+        """`read` builds the object of a whole document. `kind` is its class, which decides the types of a table's
+        columns.
+        """
         frameworks.teach(Results)
         self._answer = answer
         self._rows = _Rows(answer.results, read)
         self._kind = kind
         self._count: Callable[[], int] = partial(int, answer.total_results)
-        self.count_ahead: Callable[[], object] = bool  # does the work of `total`, if that is to be done early
+        # Computes `total` in advance, for the asyncio API. `bool` serves as a function that does nothing.
+        self.count_ahead: Callable[[], object] = bool
         self.read_related: Callable[[type[Any], Stored], Any] = _read_as  # a session puts its own objects here
         self.index = _IndexName(answer.index_name or "")
         self.index.rows = self._rows
@@ -145,7 +155,7 @@ class Results(Generic[T]):
         return vars(self) | {"_count": partial(int, self.total), "count_ahead": bool, "read_related": _read_as}
 
     def know(self, objects: list[T]) -> None:
-        """Take the objects that were already made of the results."""
+        """Adopt objects that the caller has already built from the results, so that they are not built again."""
         self._rows.objects = objects
 
     def __len__(self) -> int:
@@ -264,7 +274,9 @@ class Results(Generic[T]):
 
     @property
     def _row_kind(self) -> Any:
-        """The class describes whole documents, and the rows that `of` has declared."""
+        """The class that describes the rows of a table. It is Any for projections, unless `of` has given them a
+        class.
+        """
         first = metadata_of(self._answer.results[0]) if self else None
         is_whole = first is None or (first.id and not first.is_projection) or self._rows.read_part == self._rows.read
         return self._kind if is_whole else Any

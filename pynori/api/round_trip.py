@@ -1,7 +1,11 @@
-"""Writes the row of a table over the document that it came from, so that only the cells that were changed count.
+"""Writes a row of a table back over the document that it came from, changing only the cells that were edited.
 
-A table shows a value less exactly than its document holds it. A cell is unchanged when the table would show the stored
-value so: as a float, a timestamp, a null for what is missing, or JSON text in a column of mixed types.
+A program may read a collection as a data frame, edit it, and store it with `put_many(frame, id=...)`. But a table shows
+values less exactly than documents hold them: a number as a float, a string as a timestamp, a missing property as null,
+and a value in a column of mixed types as JSON text. Storing every cell would damage the values that nobody has touched.
+
+So each cell is compared with the stored value. If the table would show that value as this cell, the cell counts as
+unchanged, and the stored JSON is kept.
 """
 
 from __future__ import annotations
@@ -30,7 +34,7 @@ _items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 class RoundTrip:
-    """column: that has the ids."""
+    """Merges the rows of one table into their documents. `column` is the column that has the ids."""
 
     def __init__(self, documents: Documents[Any], column: str) -> None:
         self._documents = documents
@@ -38,7 +42,10 @@ class RoundTrip:
         self._is_mixed = cache(self._column_is_mixed)
 
     def body_over(self, stored: Stored, row: dict[str, Any]) -> bytes:
-        """A property without a column is dropped, as by any put. Raises: InvalidArgument."""
+        """Return the JSON to store for a row that replaces a document. Raises InvalidArgument.
+
+        A property that has no column is dropped, as by any put.
+        """
         model = self._documents.model
         members, metadata = stored_members(stored.json)
         fields = {each.name: each for shape in model.shapes for one in shape.family() for each in one.fields}
@@ -67,7 +74,10 @@ class RoundTrip:
         return body_of(kept | {METADATA: metadata}, stored.collection)
 
     def _cell_over(self, text: msgspec.Raw | None, cell: Any, column: str) -> Any:
-        """The stored text itself if the cell shows it, else the new value, whose unchanged parts keep their text."""
+        """Return the very object `text` if the cell is unchanged, and otherwise the new value.
+
+        In a changed object or list, the unchanged parts keep their stored JSON. `cell != cell` is true for NaN.
+        """
         value: Any = None if text is None else decode(bytes(text))
         if cell is None or cell != cell:
             return text if value is None else msgspec.Raw(b"null")
@@ -96,7 +106,9 @@ class RoundTrip:
         )
 
     def _column_is_mixed(self, column: str) -> bool:
-        """Whether a table of the collection has JSON text at a path."""
+        """Return whether a table of the collection shows the values at a path as JSON text. This queries the
+        collection.
+        """
         from pynori.api.arrow import shows_as_json
 
         path = ".".join(quoted(each) if "[" not in each else each for each in column.split("."))
@@ -119,6 +131,7 @@ def _is_json(text: str) -> bool:
 
 
 def _shows(cell: Any, value: Any, text: msgspec.Raw) -> bool:
+    """Return whether a table would show a stored scalar as this cell. `text` is its JSON, and `value` that decoded."""
     if isinstance(cell, date):
         moment = cell if isinstance(cell, datetime) else datetime(cell.year, cell.month, cell.day)
         plain = datetime.combine(moment.date(), moment.time(), moment.tzinfo or UTC)

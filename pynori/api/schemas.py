@@ -1,4 +1,7 @@
-"""The schema of a collection, as `Collection` sets it, reads it, and checks stored documents against it."""
+"""Sets and reads the JSON Schema of a collection, and checks stored documents against a schema, for `Collection`.
+
+The schemas of all collections are one field of the database record. The database enforces them, and runs the check.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,13 @@
-"""A unit of work: it gives one object for each id, notices what changes in them, and saves all in one transaction.
+"""`Session`, a unit of work: it returns one object for each id, notices changes, and saves them in one transaction.
 
-A save is refused when somebody else has changed a document since the session read it. One thread uses a session at a
-time.
+For each object, a `Tracked` remembers the version that it was read from (`tracking.py`). A save is refused if somebody
+else has since changed a document that the session writes. Only one thread may use a session at a time.
+
+Every load and RQL query is first queued (`_later`). When one of them is needed, all queued ones are sent in a single
+request. That is how the `lazy_` methods work.
+
+`Database.transaction` uses a session with `guards_reads`. Such a session records the version of every document that it
+reads in `_first_read`, and its save checks those too, even if they are not written.
 """
 
 from __future__ import annotations
@@ -69,14 +75,16 @@ class Session:
         self.requests = 0
         self._database = database
         self._requests_max = requests_max
-        # All three by lower-case id.
+        # The next three dicts are keyed by lower-case id.
         self._known: dict[str, Stored | None] = {}  # what was read; None: there is no such document
         self._tracked: dict[str, Tracked] = {}
         self._deleted: dict[str, tuple[Command, DocumentEvent]] = {}
         self._by_object: dict[int, Tracked] = {}
-        self._waiting: list[tuple[Question, list[bytes]]] = []  # each with the list that gets its answer
+        # The queued questions, each with the list that will receive its response.
+        self._waiting: list[tuple[Question, list[bytes]]] = []
         self._guards_reads = guards_reads
-        self._first_read: dict[str, str] = {}  # change vectors; "": there was no such document
+        # For a transaction: the change vector at each document's first read, or "" if it did not exist.
+        self._first_read: dict[str, str] = {}
 
     def __repr__(self) -> str:
         return f"Session({len(self._tracked)} objects, {self.requests} requests)"
@@ -173,6 +181,9 @@ class Session:
         return (kind if isinstance(kind, Collection) else collection_of(self._database, kind)).documents
 
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
+        """Queue a load of the keys that the session does not know yet, and return a function that gives all their
+        objects.
+        """
         collection = self._collection(kind)
         ids = [collection.ids_for(each) for each in keys]
         asked = {folded(id): id for each in ids for id in each if include or not self._has(folded(id))}
@@ -203,7 +214,9 @@ class Session:
 
     @property
     def _is_guarded(self) -> bool:
-        """Whether it has its own transaction, or is used in the function of one."""
+        """Whether the session belongs to a transaction, or is an ordinary one that is used inside a transaction's
+        function.
+        """
         return self._guards_reads or self._database.is_in_transaction()
 
     def _guard_read(self, id: str, change_vector: str) -> None:
@@ -214,7 +227,9 @@ class Session:
             running.note_outside(id, change_vector)
 
     def _make_room_for_writes(self, outside_ids: set[str]) -> None:
-        """The reads that went past the session of a transaction must not make its commit too large."""
+        """If the commit would have too many commands, drop its checks of the documents that were read without the
+        session.
+        """
         if len(self._first_read) + len(self._tracked) + len(self._deleted) > limits.BATCH_COMMANDS_MAX:
             for key in outside_ids - self._known.keys():
                 self._first_read.pop(key, None)
@@ -223,6 +238,9 @@ class Session:
         return next((each for id in ids if (each := self._object_at(collection, folded(id))) is not None), None)
 
     def _object_at(self, collection: Documents[Any], key: str) -> Any:
+        """Return the session's object for a lower-case id in a collection, or None. A loaded document is tracked from
+        now on.
+        """
         if (tracked := self._tracked.get(key)) is not None:
             if folded(tracked.collection.name) != folded(collection.name):
                 return None
@@ -241,6 +259,7 @@ class Session:
     def _query(
         self, kind: Kind, condition: Condition | str, parameters: dict[str, Any], page_size: int | None
     ) -> Callable[[], Results[Any]]:
+        """Prepare a query, and return a function that gives its results. A `page_size` of 0 only counts."""
         if not isinstance(condition, str):
             return self.where(kind, condition, **parameters).all
         collection, options = self._collection(kind), self._database.options
@@ -253,14 +272,16 @@ class Session:
         answered = None if sources else self._later(request)
 
         def results() -> Results[Any]:
-            if sources:  # first, so that a later change of one fails the commit
+            # Record the versions of the source documents first, so that any later change to one of them fails the
+            # commit.
+            if sources:
                 guard = queries.request(sources, queries.used_in(sources, event.parameters), options)
                 self._guard(fresh_answer(self._later(guard)(), options))
             answer = fresh_answer((answered or self._later(request))(), options)
             self._guard(answer)
             found = Results(answer, partial(self._found, collection), collection.model.kind)
             found.read_related = self._related
-            iter(found)  # the session knows the objects from now on
+            iter(found)  # Build the objects now, so that the session tracks them.
             return found
 
         return results
@@ -285,7 +306,10 @@ class Session:
         return self._object_at(self._collection(collection), folded(stored.id))
 
     def _later(self, question: Question) -> Callable[[], bytes]:
-        """Let a question wait. The function gives its answer, and asks first if nobody has."""
+        """Queue a question, and return a function that gives its response.
+
+        If the question has not been sent yet, that function sends it together with all other queued ones.
+        """
         answer: list[bytes] = []
         self._waiting.append((question, answer))
 
@@ -345,7 +369,7 @@ class Session:
         elif key in self._known and key not in self._deleted:
             stored = self._known[key]
             tracked.expected = "" if stored is None or into.has_expired(stored) else stored.change_vector
-        elif self._first_read.get(key) and key not in self._deleted:  # it was read past the session
+        elif self._first_read.get(key) and key not in self._deleted:  # The transaction has read it without the session.
             stored = self._database.backend.read_latest(whole_id)
             tracked.expected = "" if stored is not None and into.has_expired(stored) else None
         return whole_id
@@ -366,7 +390,7 @@ class Session:
             self._deleted.setdefault(folded(str(what)), (Command(str(what), None), DocumentEvent(str(what), None, {})))
             return
         self._forget(tracked)
-        if tracked.expected != "":  # else it was known to be missing, and has not been saved
+        if tracked.expected != "":  # Otherwise the object was never saved, and its id is known to be free.
             self._deleted.setdefault(folded(tracked.id), (Command(tracked.id, None, tracked.expected), tracked.event()))
 
     def _forget(self, tracked: Tracked) -> None:
@@ -420,7 +444,7 @@ class Session:
             _call(self.hooks.after_save, each.event())
 
     def _check_reads(self) -> None:
-        """Raises: ConcurrencyError, if a document has changed since a transaction read it."""
+        """Raise ConcurrencyError if a document has changed since the transaction read it."""
         if self._first_read:
             self._database.backend.write(Transaction([], self._first_read))
 
@@ -429,7 +453,7 @@ class Session:
 
 
 class _Scope:
-    """What the selections of a session need of it."""
+    """Implements the protocol `Scope` of `querying/selection.py`, through which a selection uses its session."""
 
     def __init__(self, session: Session) -> None:
         self._session = session

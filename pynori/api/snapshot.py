@@ -1,4 +1,9 @@
-"""Snapshots of an embedded database, and scans: iterators over the documents of one snapshot."""
+"""`Snapshot`, a consistent view of an embedded database, and `Scan`, an iterator over the documents of one snapshot.
+
+Both are thin wrappers that convert the engine's documents and errors. The snapshot behind them may be in this process,
+or in the one that has the folder open (`SnapshotSource`). With `ends_snapshot`, a scan owns its snapshot, and releases
+it when it ends.
+"""
 
 from __future__ import annotations
 
@@ -50,12 +55,14 @@ class Scan(Closing, Iterator[Found], Generic[Found]):
             raise from_engine(error) from error
 
     def keeping(self, database: object) -> Self:
-        """The scan, which from now on keeps a database open that the program drops."""
+        """Make the scan hold a reference to its database, which then stays open even if the program drops it. Return
+        self.
+        """
         self._kept = database
         return self
 
     def of(self, made_of: Callable[[Stored], Other]) -> Scan[Other]:
-        """The same scan, which makes something else of each document."""
+        """Return a scan over the same source that converts each document with another function."""
         return Scan(self._scan, made_of)
 
     def close(self) -> None:
@@ -68,7 +75,7 @@ def begin_scan(
     snapshot: SnapshotSource, *, prefix: str | None, collection: str | None, start_after: str, skip: int,
     limit: int | None, newest_first: bool, ends_snapshot: bool,
 ) -> Scan[Document]:  # fmt: skip
-    """The scan that the arguments of `Database.scan` ask for."""
+    """Start the scan that the arguments of `Database.scan` ask for."""
     bounds: dict[str, Any] = {"start": skip, "ends_snapshot": ends_snapshot}
     if limit is not None:
         bounds["count"] = limit
@@ -83,7 +90,7 @@ def begin_scan(
 def check_scan(
     prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None, newest_first: bool
 ) -> None:
-    """Raises: InvalidArgument, when the arguments of a scan do not go together."""
+    """Raise InvalidArgument if the arguments of a scan are out of range, or cannot be combined."""
     if skip < 0 or (limit is not None and limit < 0):
         raise InvalidArgument(f"skip and limit must not be negative, got {skip} and {limit}")
     if prefix is not None or start_after:
@@ -94,7 +101,7 @@ def check_scan(
 
 
 def begin_changes(snapshot: SnapshotSource, since: int, *, limit: int | None, ends_snapshot: bool) -> Scan[Item]:
-    """The scan that the arguments of `Database.changes` ask for."""
+    """Start the scan that the arguments of `Database.changes` ask for."""
     if since < 0 or (limit is not None and limit < 0):
         raise InvalidArgument(f"since and limit must not be negative, got {since} and {limit}")
     count: dict[str, Any] = {} if limit is None else {"count": limit}
@@ -102,12 +109,12 @@ def begin_changes(snapshot: SnapshotSource, since: int, *, limit: int | None, en
 
 
 def same(item: Item) -> Item:
-    """The caller gets an item as the engine yields it."""
+    """Return the item unchanged. This is the conversion for a scan whose caller gets the engine's own items."""
     return item
 
 
 def sizes(collections: Iterable[tuple[str, int, int, int]]) -> dict[str, int]:
-    """The number of documents by name of the collection, without empty ones."""
+    """Return the number of documents in each collection that is not empty, by its name."""
     return {name: documents for name, documents, _, _ in collections if documents}
 
 
@@ -117,7 +124,7 @@ class Snapshot(Closing):
     __slots__ = ("__weakref__", "_kept", "_snapshot")
 
     def __init__(self, snapshot: SnapshotSource, database: object = None) -> None:
-        self._kept = database  # stays open, also when the program drops it
+        self._kept = database  # This reference keeps the database open, even if the program drops it.
         self._snapshot = snapshot
 
     def close(self) -> None:

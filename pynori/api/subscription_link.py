@@ -1,4 +1,10 @@
-"""A worker's side of the subscription protocol (`pynori/subscriptions/PROTOCOL.md`), over any backend's socket."""
+"""The connection of a subscription's *worker*, which is the client that consumes its documents.
+
+The worker and the database exchange JSON messages over a socket that any backend can supply
+(`pynori/subscriptions/PROTOCOL.md`). After a handshake, the database sends the documents of a batch and then
+`EndOfBatch`. The worker acknowledges the batch when it has processed it, and the database confirms that. A batch that
+was not acknowledged is delivered again, so after a failure the link simply reconnects, to the next node.
+"""
 
 from __future__ import annotations
 
@@ -48,18 +54,21 @@ _decode = msgspec.json.Decoder(Message).decode
 
 
 class _Finished(Exception):
-    """There are no documents left, the time is over, or the link is closed."""
+    """Ends the iteration normally: no documents are left, the timeout has passed, or the link was closed."""
 
 
 class Link:
-    """Connects again whenever that may help. One thread uses it at a time; any may close it."""
+    """One worker's connection, which reconnects whenever that may help.
+
+    Only one thread may use it at a time, but any thread may close it.
+    """
 
     def __init__(self, database: Connected, options: dict[str, Any]) -> None:
         self._database = database
         self._options = options
         self._socket: socket.socket | None = None
         self._received, self._start = b"", 0
-        self._turn = 0  # chooses the node
+        self._turn = 0  # The number of failed attempts, which chooses the next node.
         self._closed = threading.Event()
         self._process_id = os.getpid()
         database.links.add(self)
@@ -71,13 +80,19 @@ class Link:
     def _disconnect(self) -> None:
         connected, self._socket = self._socket, None
         if connected is not None:
-            if os.getpid() == self._process_id:  # also ends a wait, and the copies that children have inherited
+            # A shutdown also wakes a waiting thread, and ends the copies that child processes have inherited. A child
+            # must not do that to its parent.
+            if os.getpid() == self._process_id:
                 with contextlib.suppress(OSError):
                     socket.socket.shutdown(connected, socket.SHUT_RDWR)
             connected.close()
 
     def next_batch(self, quiet_ms: float) -> list[Message] | None:
-        """None: the iteration ends. Raises: PynoriError; NodesNotReachable only if `quiet_ms` is finite."""
+        """Return the documents of the next batch, or None if the iteration has ended.
+
+        It ends if no batch comes for `quiet_ms`. With 0 there is no such timeout, because the database then ends it
+        when no documents are left. Raises PynoriError. NodesNotReachable is raised only if `quiet_ms` is finite.
+        """
         deadline_ms = now_ms() + quiet_ms if quiet_ms else math.inf
         patience_ms = now_ms() + max(quiet_ms, self._database.options.timeout_ms)
         failures = 0
@@ -100,7 +115,7 @@ class Link:
         return None
 
     def acknowledge(self) -> bool:
-        """False: the batch may be delivered again."""
+        """Acknowledge the current batch. Return False if that was not confirmed, so that it may be delivered again."""
         try:
             self._send({"Type": "Acknowledge"})
             if self._next(math.inf).type == "Confirm":
@@ -137,7 +152,7 @@ class Link:
         return connected
 
     def _next(self, deadline_ms: float) -> Message:
-        """Raises: OSError, and the error with which the server ends the connection."""
+        """Return the next message. Raises OSError, or the error with which the server ends the connection."""
         from pynori_core.bulk import object_end
 
         while (start := self._received.find(b"{", self._start)) < 0 or (end := object_end(self._received, start)) < 0:
@@ -162,6 +177,7 @@ class Link:
 
 
 def _reason_in(message: Message) -> Exception:
+    """Return the exception for a message with which the server ends the connection."""
     text, data = message.message or message.exception or "", msgspec.json.decode(message.data) or {}
     if data.get("NoDocsLeft"):
         return _Finished()

@@ -1,4 +1,13 @@
-"""Data subscriptions for Python programs: batches of typed documents, acknowledged when the loop goes on."""
+"""The public classes for data subscriptions, and the functions behind `Database.subscribe`.
+
+A *subscription* is a query that the database stores together with a position. A *worker* consumes it in batches, over a
+`Link` (`subscription_link.py`). Each batch is acknowledged when the program's loop asks for the next one, which
+advances the position.
+
+A condition in RQL is evaluated by the database. A field expression cannot be, so the database then delivers the whole
+collection, and each worker tests the documents itself. An alias in the stored query marks such a subscription, so that
+a worker without the expression can be refused.
+"""
 
 from __future__ import annotations
 
@@ -102,7 +111,9 @@ class SubscriptionItem(Generic[T]):
     @cached_property
     def is_deleted(self) -> bool:
         """Whether the document was deleted."""
-        is_bare = self._metadata.last_modified is None  # a stored document may have any metadata
+        # A deletion has no time of modification. Check that too, since a stored document may have `@deleted` in its
+        # metadata.
+        is_bare = self._metadata.last_modified is None
         return is_bare and msgspec.json.decode(self._text, type=_Marked).marks.is_deleted is True
 
     @cached_property
@@ -180,7 +191,7 @@ class Subscription(Closing, Generic[T]):
         self, database: Connected, name: str, model: Model[T], batch_size: int, strategy: Strategy,
         timeout: float | None, accepts: Callable[[msgspec.Raw], bool] | None = None,
     ) -> None:  # fmt: skip
-        """accepts: chooses among the documents that the database delivers."""
+        """`accepts`, if given, is the worker's own test of each delivered document."""
         if strategy not in STRATEGIES:
             raise InvalidArgument(f"strategy must be one of {', '.join(STRATEGIES)}, got {strategy!r:.40}")
         if not isinstance(batch_size, int) or not 0 < batch_size <= limits.SUBSCRIPTION_BATCH_DOCUMENTS_MAX:
@@ -218,7 +229,10 @@ class Subscription(Closing, Generic[T]):
                 batch.acknowledge()
 
     def _next_batch(self, link: Link) -> Sequence[Message] | None:
-        """A batch of which nothing is accepted is acknowledged here, and does not count for the timeout."""
+        """Return the accepted documents and the deletions of the next batch, or None at the end.
+
+        A batch that has none is acknowledged here and skipped. It does not restart the timeout.
+        """
         if self._accepts is None:
             return link.next_batch(self._quiet_ms)
         now_ms = SystemClock().monotonic_ms
@@ -237,7 +251,11 @@ class Subscription(Closing, Generic[T]):
 
     @contextlib.contextmanager
     def _linked(self) -> Iterator[Link]:
-        """Under its own id, a worker replaces a connection whose end the server has not noticed."""
+        """Yield a new link for one iteration, and close it afterwards.
+
+        Its WorkerId stays the same when it reconnects, so that it replaces an old connection whose end the server has
+        not noticed.
+        """
         self._links.add(link := Link(self._database, {**self._options, "WorkerId": guid(SystemRand())}))
         try:
             if self._is_closed:
@@ -262,7 +280,7 @@ class AsyncSubscription(Generic[T]):
 
     async def __aiter__(self) -> AsyncIterator[AsyncSubscriptionBatch[T]]:
         subscription = await self._subscription()
-        # Its waits take no thread from other calls.
+        # Use a separate pool, so that the long waits take no thread from other calls.
         with contextlib.closing(Calls()) as calls, subscription._linked() as link:
             while (messages := await calls(subscription._next_batch, link)) is not None:
                 yield (batch := AsyncSubscriptionBatch(messages, subscription._model, link))
@@ -285,7 +303,7 @@ def states(database: Connected, name: str = "") -> list[SubscriptionState]:
 
 
 def divided_condition(documents: Documents[Any], condition: object) -> tuple[str, Callable[[msgspec.Raw], bool] | None]:
-    """The query that the database stores for a condition, and what the worker tests itself."""
+    """Split a condition into the query that the database stores, and the test that the worker applies, if any."""
     if isinstance(condition, str):
         return documents.translated(over(documents.name, condition).strip(), {}), None
     from pynori.api.querying.conditions import as_condition
@@ -301,7 +319,10 @@ def divided_condition(documents: Documents[Any], condition: object) -> tuple[str
 
 
 def check_unfiltered(database: Connected, name: str) -> None:
-    """Refuse a worker without a condition if the workers test one. The worker itself reports any other failure."""
+    """Refuse a worker without a condition if the subscription's workers are meant to test a field expression.
+
+    An error while reading the subscription is ignored here, because the worker will report it.
+    """
     try:
         known = states(database, name)
     except PynoriError:

@@ -1,11 +1,12 @@
-"""Spans of OpenTelemetry for the calls of `pynori.open`, by its conventions for databases.
+"""Creates OpenTelemetry spans for the calls of the Python API, following its conventions for databases.
 
-With a server, a span begins where a request is made, so every request is in one and a call that sends nothing has none.
-The methods that are listed here give a span its name, and gather the requests of one call. An embedded database makes
-no requests, so there each of these calls is a span.
+Once a program has set a tracer provider, the methods in `_TRACED` are replaced by wrappers. Other programs pay nothing.
 
-The methods are wrapped once a program has set a tracer provider, so other programs pay nothing. A span has no id, query
-or error message, for those may contain values.
+With an embedded database, each such call is a span. With a server, the wrapper only prepares the span, and the call's
+first request starts it (`traced_request`). So every request is inside a span, all requests of one call share one, and a
+call that sends nothing has none.
+
+A span never contains an id, a query or an error message, because those may contain the user's values.
 """
 
 from __future__ import annotations
@@ -45,7 +46,9 @@ _running_call: ContextVar[_Call | None] = ContextVar("running_call", default=Non
 
 
 def trace_if_wanted() -> None:
-    """Call it when a database or a collection is made."""
+    """Wrap the methods if the program has set a tracer provider. Call it whenever a database or a collection is
+    created.
+    """
     trace: Any = sys.modules.get("opentelemetry.trace")
     if _originals or not hasattr(trace, "get_tracer_provider"):
         return
@@ -105,8 +108,9 @@ class _Call:
         self._start_ns = round(SystemClock().now().timestamp() * 1e6) * 1_000
         self._tracer = _tracer
         self._lock = threading.Lock()  # a call may send its requests from several threads
-        self.span: Any = None  # until it begins
-        # The calls in the function of a transaction are spans of their own. So is what outlives a call.
+        self.span: Any = None  # None until the span begins.
+        # Whether nested calls and requests belong to this call's span. They do not in a transaction, where each call in
+        # the function gets its own span, nor after this call has ended.
         self.takes_requests = operation != "transaction"
 
     def begin(self) -> None:
@@ -192,7 +196,7 @@ def _traced(method: Callable[..., Any], kind: type) -> Callable[..., Any]:
 def _traced_call(operation: str, owner: Any, is_deferred: bool) -> Iterator[None]:
     """Trace a method of `owner`, an object of one of the traced classes. A deferred call only adds to a batch."""
     documents = getattr(owner, "documents", None) or getattr(owner, "_documents", None)
-    if documents is None:  # a session has its database, and a batch a method of it
+    if documents is None:  # A session has its database, and a batch has a bound method of it.
         connected = getattr(owner, "_database", None) or getattr(
             getattr(owner._write, "__self__", None), "connected", None
         )

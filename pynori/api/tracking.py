@@ -1,4 +1,9 @@
-"""What a session remembers of an object, to tell later whether and how it has changed."""
+"""What a session remembers about each of its objects, to tell later whether and how the object has changed.
+
+Changes are detected by comparing JSON: the object is dumped when it is read or saved, and again when the session looks
+for changes. A save then merges only those changes into the stored JSON (`mapping/merging.py`), so that unknown
+properties survive.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +28,10 @@ Differences = dict[str, tuple[Any, Any]]  # by property, its value before and no
 
 
 class Tracked:
-    """One object of a session. stored: what it was read from; None: the session has not read it."""
+    """One object of a session. `stored` is the version that it was read from, or None for an object that was put.
+
+    `expected` is the change vector that its write will expect: "" if the document must be new, and None for no check.
+    """
 
     def __init__(self, id: str, value: Any, collection: Documents[Any], stored: Stored | None) -> None:
         self.id = id
@@ -56,7 +64,7 @@ class Tracked:
         self._baseline, self._baseline_value = Baseline(stored, before), self.value
 
     def _state(self) -> Members:
-        """The JSON text of each property."""
+        """Return the JSON of each property of the object as it is now, including its metadata."""
         return self.collection.model.dump(self.value) | {METADATA: msgspec.Raw(to_json(self.metadata))}
 
     @property
@@ -75,6 +83,7 @@ class Tracked:
         return DocumentEvent(self.id, self.value, self.metadata)
 
     def command(self) -> Command:
+        """Return the put that saves the object."""
         model = self.collection.model
         if self._saved is None:
             body = self.collection.body_for(self.value, model.members(self.value) | {METADATA: self.metadata}, self.id)
@@ -84,14 +93,14 @@ class Tracked:
         return Command(self.id, body_of(members, self.collection.name), self.expected)
 
     def _members(self) -> Members:
-        """The properties to store for the object as it is."""
+        """Return the properties to store for the object as it is now."""
         model = self.collection.model
         if self._baseline is None:
             return model.dump(self.value)
         return model.with_changes(self._baseline, self.value, self.id, self.value is not self._baseline_value)
 
     def _unchecked_members(self) -> Members:
-        """The same, also if the object is not valid, for an update may make it so."""
+        """As `_members`, but also for an object that is not valid, since an update may be about to repair it."""
         after = self.collection.model.dump(self.value)
         try:
             return self._members()
@@ -99,7 +108,7 @@ class Tracked:
             return after if self._baseline is None else self._baseline.merged(after)
 
     def check(self, assignments: Assignments) -> None:
-        """Raises: what `assign` would."""
+        """Raise whatever `assign` would raise, without changing the object."""
         assignments.apply(self.collection.model, self._unchecked_members(), copy.copy(self.value), self.id)
 
     def assign(self, assignments: Assignments) -> None:

@@ -1,4 +1,14 @@
-"""The attempts of `Database.transaction`, for its blocking and its asyncio form."""
+"""The attempts of `Database.transaction`, for both its blocking and its asyncio form.
+
+A transaction is optimistic. Each `Attempt` runs the user's function with a new session that records the version of
+everything that the function reads, and then commits with a check of those versions. After a conflict, the caller goes
+on to the next attempt.
+
+While the function runs, the context variable `running_transactions` marks its thread or task. Reads that bypass the
+session are then recorded too, and writes that bypass it are refused. The function can still write through a nested
+transaction or a second `pynori.open`. If it overwrites what it has read in that way, it causes its *own conflict*,
+which no retry will resolve.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +23,15 @@ from pynori.api.session import Session
 from pynori.errors import ConcurrencyError, PynoriError
 
 T = TypeVar("T")
-OWN_CONFLICTS_MAX = 10  # attempts that an independent write of the function itself may fail; each repeats that write
+# A transaction gives up after this many own conflicts, because each attempt repeats the write that causes them.
+OWN_CONFLICTS_MAX = 10
 
 
 def _call_within(transactions: tuple[Running, ...], function: Callable[[], T]) -> T:
-    """This is no context manager, because a KeyboardInterrupt could skip its exit and leave the thread marked."""
+    """Call a function with `running_transactions` set to `transactions`.
+
+    This is not a context manager, because a KeyboardInterrupt could skip its exit and leave the thread marked.
+    """
     surrounding = running_transactions.get()
     try:
         running_transactions.set(transactions)
@@ -39,7 +53,7 @@ class Attempt:
 
     @property
     def own_conflicts(self) -> int:
-        """How many attempts, with this one, have overwritten what they read."""
+        """The number of attempts so far, including this one, that have overwritten a document which they had read."""
         return self._earlier_own_conflicts + bool(self._running.overwritten_id)
 
     def _gives_up(self, conflict: ConcurrencyError) -> bool:
@@ -52,7 +66,9 @@ class Attempt:
         return self._number == limits.UPDATE_TRIES_MAX - 1
 
     def run(self, function: Callable[[Session], T]) -> T:
-        """Call the function. Meanwhile reads are guarded, and writes that go past the session are refused."""
+        """Call the function with the session. Meanwhile all reads are recorded, and writes that bypass it are
+        refused.
+        """
         try:
             return _call_within((*running_transactions.get(), self._running), partial(function, self.session))
         finally:
@@ -68,7 +84,10 @@ class Attempt:
             running_transactions.reset(token)
 
     def commit(self) -> bool:
-        """False: another write came between, and the function has to run again. Raises: ConcurrencyError at last."""
+        """Save the session. Return False after a conflict, so that the function has to run again.
+
+        If this was the last attempt, raise the ConcurrencyError instead.
+        """
         if running_transactions.get():
             self._database.note_independent_write(self.session.changes())
         self.session._make_room_for_writes(self._running.outside_ids)
@@ -81,7 +100,11 @@ class Attempt:
         return True
 
     def has_read_consistently(self, error: Exception) -> bool:
-        """Whether the function's exception stands. Raises: ConcurrencyError at last."""
+        """After the function has raised `error`, return whether all that it read is still unchanged.
+
+        If so, the caller raises the error. If not, the error may be due to inconsistent reads, and the function has to
+        run again. On the last attempt, ConcurrencyError is raised instead.
+        """
         try:
             self.session._check_reads()
         except ConcurrencyError as conflict:

@@ -1,4 +1,7 @@
-"""What the documents tell of a write whose answer was lost."""
+"""Reconstructs the outcome of a write whose response was lost, by comparing its commands with the stored documents.
+
+Both the client of servers (`client/writes.py`) and the processes that share a folder (`embed/holder.py`) use this.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +16,14 @@ from pynori.runtime.system.rand import SystemRand, guid
 
 
 def shows(command: Command, stored: Stored | None) -> bool:
-    """Whether a document is as the command would have left it."""
+    """Return whether a document is as the command would have left it. `stored` is None if it does not exist."""
     if command.body is None or stored is None:
         return command.body is None and stored is None
     return _content(command.body) == _content(stored.json)
 
 
 def _content(text: bytes) -> bytes:
-    """The properties and the metadata that a caller decides, in one spelling."""
+    """Return a canonical form of a document's JSON, without the metadata that the database sets."""
     document = decode(text)
     metadata: dict[str, Any] = document.get(METADATA) or {}
     given = (WRITE_ID, "@expires", "@refresh")
@@ -29,7 +32,9 @@ def _content(text: bytes) -> bytes:
 
 
 def result_of(command: Command, stored: Stored | None, deleted: bool) -> ReceivedResult:
-    """The result of a command that was written. It has no change vector when the document has changed since."""
+    """Return the result of a command that is known to be written. It lacks a change vector if the document has changed
+    since.
+    """
     if command.body is None:
         return ReceivedResult("DELETE", command.id, deleted=deleted)
     if stored is None or not shows(command, stored):
@@ -40,5 +45,5 @@ def result_of(command: Command, stored: Stored | None, deleted: bool) -> Receive
 
 
 def with_whole_id(command: Command) -> Command:
-    """The command with the GUID that the database would choose for an empty id, so that it can be found again."""
+    """Give a put with an empty id a GUID, as the database would, so that the caller can find its document again."""
     return command if command.id or command.body is None else msgspec.structs.replace(command, id=guid(SystemRand()))

@@ -1,8 +1,14 @@
-"""Unique fields: their declarations, the values that a transaction claims, and the query for who has them already.
+"""Unique fields: how they are declared, and how a write is checked against them.
 
-A declaration is an index of a fixed form, so it is replicated, backed up and copied like any other. The documents are
-the only record of the values, so a value is free again however its document has gone, and documents from before the
-declaration count. A backend must keep other claimants of the same values out between the check and the write.
+A *declaration* is an index of a fixed form (`definition_of`), so it is replicated, backed up and copied like any other
+index. A transaction *claims* the values that its documents have in those fields (`claims_of`). `check` then queries the
+index for an *owner*, which is another document that already has such a value.
+
+The documents are the only record of which values are taken. So a value is free again as soon as its document is gone,
+for whatever reason, and documents from before the declaration count too.
+
+This module takes no locks. The backend must keep other writers of the same values out between the check and the write
+(`embed/unique_writes.py`, `client/reservations.py`).
 """
 
 from __future__ import annotations
@@ -31,13 +37,17 @@ NAME_LENGTH_MAX = 100  # of the part of an index name that spells the collection
 
 
 class Value(NamedTuple):
+    """The value of one unique rule in a document, in a canonical form, so that equal values compare equal."""
+
     collection: str  # in lower case
     fields: tuple[str, ...]
-    parts: tuple[str, ...]  # one spelling of what each field holds; of a time, that in UTC
-    spellings: tuple[str, ...] = ()  # of those times that are equal only if they are spelt alike
+    parts: tuple[str, ...]  # The canonical form of each field's value. A time is converted to UTC.
+    spellings: tuple[str, ...] = ()  # The original strings of the times that are equal only if they are spelt alike.
 
 
 class Claim(NamedTuple):
+    """The document that claims a value, and the JSON of each of the value's fields."""
+
     id: str
     texts: list[msgspec.Raw]
 
@@ -58,7 +68,7 @@ class _Found(msgspec.Struct, rename="pascal"):
 
 
 def definition_of(collection: str, fields: Sequence[str]) -> dict[str, Any]:
-    """The index that declares fields unique together. Its entries have their values as v0, v1 and so on."""
+    """Return the definition of the index that declares some fields unique together. It names them v0, v1 and so on."""
     spelt = "/".join([collection, *fields])
     name = re.sub(r"[^A-Za-z0-9_/-]", "_", spelt)[:NAME_LENGTH_MAX]
     values = ", ".join(f"v{at} = d[{to_json(each).decode()}]" for at, each in enumerate(fields))
@@ -70,7 +80,9 @@ def definition_of(collection: str, fields: Sequence[str]) -> dict[str, Any]:
 
 
 def rules_of(definitions: Iterable[Mapping[str, Any]]) -> Rules:
-    """What these indexes declare. A similar name alone declares nothing."""
+    """Return the unique rules that some indexes declare. An index must have exactly the name and map of a
+    declaration.
+    """
     rules: Rules = {}
     for index in (each for each in definitions if each["Name"].startswith(UNIQUE_PREFIX)):
         with contextlib.suppress(msgspec.DecodeError, ValueError):
@@ -83,7 +95,10 @@ def rules_of(definitions: Iterable[Mapping[str, Any]]) -> Rules:
 
 
 def declare(backend: Backend, collection: str, fields: Sequence[str]) -> str | None:
-    """Returns the name of the index if it is new. Raises: InvalidArgument, and what `put_indexes` raises."""
+    """Declare some fields unique together. Return the name of the new index, or None if they were already declared.
+
+    Raises InvalidArgument if another index has that name, and the errors of `put_indexes`.
+    """
     if tuple(fields) in backend.unique_fields().get(folded(collection), ()):
         return None
     definition = definition_of(collection, fields)
@@ -99,7 +114,11 @@ def declare(backend: Backend, collection: str, fields: Sequence[str]) -> str | N
 
 
 def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[Value, Claim]:
-    """Raises: DuplicateValue, when two documents of the transaction have one value."""
+    """Return the unique values that a transaction writes, each with the document that claims it.
+
+    The result is empty if the transaction changes no unique value. Raises DuplicateValue if two of its documents have
+    the same value.
+    """
     last = {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}
     ruled = [
         (place, command, collection, members_of(command.body))
@@ -121,10 +140,10 @@ def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[
 
 
 def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[str, ...]], dict[str, Any]]]) -> bool:
-    """Whether each write replaces a known version, and leaves its unique fields as they are.
+    """Return whether each write replaces a known version of its document, and leaves its unique fields unchanged.
 
-    An expired version has given up its values, and another node may already have passed them on. Its renewal
-    therefore claims them again.
+    A write that renews an expired version does not count. That version has given up its values, and another node may
+    already have given them to another document, so the write has to claim them again.
     """
     if not all(command.expected for command, _, _ in writes):
         return False
@@ -148,7 +167,11 @@ def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[st
 def _value_of(
     backend: Backend, collection: str, fields: tuple[str, ...], members: dict[str, Any], strictly: bool
 ) -> Value | None:
-    """None: a field has no value, which any number of documents may share."""
+    """Return the canonical value of some fields of a document.
+
+    Return None if one of them is missing or null, which any number of documents may share. A list or an object gives
+    None too, or with `strictly` raises InvalidArgument.
+    """
     parts, spellings = [], []
     for name in fields:
         value = _decode(members.get(name, b"null"))
@@ -170,7 +193,9 @@ def _value_of(
 
 
 def simple_value(collection: str, fields: tuple[str, ...], values: list[str | int]) -> Value:
-    """What `_value_of` gives for small integers, and for strings that are not timestamps."""
+    """Return what `_value_of` would for small integers and for strings that are not timestamps, without
+    decoding JSON.
+    """
     parts = [repr(value) if type(value) is str else f"({value}, 1)" for value in values]
     return Value(collection, fields, tuple(parts))
 
@@ -181,7 +206,7 @@ _decode = msgspec.json.Decoder(float_hook=Decimal).decode
 def are_alike(
     backend: Backend, collection: str, fields: tuple[str, ...], first: dict[str, Any], second: dict[str, Any]
 ) -> bool:
-    """Whether the properties of two documents have one value in some fields."""
+    """Return whether two documents have the same value in some unique fields. Missing values are never the same."""
     texts = ({name: to_json(each[name]) for name in fields if name in each} for each in (first, second))
     one, other = (_value_of(backend, folded(collection), fields, each, strictly=False) for each in texts)
     return one is not None and one == other
@@ -191,7 +216,10 @@ def check(
     ask: Callable[[Query], bytes], backend: Backend, rules: Rules, transaction: Transaction,
     claims: dict[Value, Claim], timeout_ms: int,
 ) -> None:  # fmt: skip
-    """Raises: DuplicateValue; RequestTimeout, when the index lags; IndexDoesNotExist, when it is deleted."""
+    """Raise DuplicateValue if a document outside the transaction has one of the claimed values. `ask` runs a query.
+
+    Also raises RequestTimeout if the index does not catch up in time, and IndexDoesNotExist if it has been deleted.
+    """
     rewritten = {folded(each.id) for each in transaction.commands}
     owners = []
     for collection, fields in dict.fromkeys(each[:2] for each in claims):
@@ -215,7 +243,8 @@ def check(
 def _release_expired(backend: Backend, owners: list[_Owner]) -> _Owner | None:
     """Delete the owners if all have expired. Return one that keeps its value, or None if all values are free now.
 
-    A renewal that began before the expiry has no check, and the deletion makes it fail. It may also have come first.
+    Ignoring an expired owner would not be enough: a write that renews it may have begun before the expiry, without a
+    check. The deletion makes that write fail. If the renewal came first, reading the owners again shows it.
     """
     for attempt in range(limits.UPDATE_TRIES_MAX):
         if live := [owner for owner in owners if not is_due(owner.document.json)]:

@@ -1,7 +1,8 @@
-"""Keeps a unique field unique among documents that lack it, whose objects have its default.
+"""Enforces a unique field that has a default, against the documents that lack the field.
 
-The index of a unique field has only stored values, and only the class knows the default. So the writing program looks
-for such documents before a write that has the default, or lacks the field itself.
+Such a document is read with the default, so it effectively has that value. But the field's index has only stored
+values, and only the class knows the default. So the writing program makes an extra check before each write that has the
+default, or lacks the field itself: it looks for another document whose object has the same value.
 """
 
 from __future__ import annotations
@@ -29,7 +30,10 @@ from pynori.errors import DocumentDoesNotFit, DuplicateValue
 
 
 class DefaultsCheck:
-    """For one declaration. fields: by their stored names. defaults: the JSON values of those that have one."""
+    """The check for one declaration of unique fields, which `fields` gives by their stored names.
+
+    `defaults` has the JSON value of each field that has a default other than None. If it is empty, no check is needed.
+    """
 
     def __init__(self, collection: str, model: Model[Any], fields: tuple[str, ...]) -> None:
         self._collection = collection
@@ -43,7 +47,7 @@ class DefaultsCheck:
             self.defaults = {}
 
     def __call__(self, database: Connected, commands: Sequence[Command]) -> None:
-        """Raises: DuplicateValue."""
+        """Raise DuplicateValue if a put would give its object the same values as another document's object."""
         if not (versions := list(self._with_defaults(commands))):
             return
         documents = Documents(database, self._collection, self._model)
@@ -72,7 +76,7 @@ class DefaultsCheck:
                 raise DuplicateValue(message, owner, list(self._fields))
 
     def _with_defaults(self, commands: Sequence[Command]) -> Iterator[Stored]:
-        """The new versions in which a field has its default."""
+        """Yield the documents of those puts in which one of the fields is missing, or has its default."""
         for command in commands:
             if command.body is None:
                 continue
@@ -84,7 +88,11 @@ class DefaultsCheck:
                 yield msgspec.structs.replace(version, id=command.id)
 
     def _values_of(self, version: Stored, paths: dict[str, FieldPath]) -> list[Any] | None:
-        """None: one of them is None, which any number of documents may share."""
+        """Return the values of the fields in a document's object.
+
+        Return None if the document does not fit the class, or if a value is None, which any number of documents may
+        share.
+        """
         try:
             record = self._model.read(version)
         except DocumentDoesNotFit:

@@ -1,7 +1,8 @@
-"""Replaces the document that has a unique value, or creates one.
+"""Implements `Collection.upsert`, which replaces the document that has a unique value, or else creates one.
 
-The value is first written as a document of its own. If that is refused as a duplicate, the error names the owner of
-the value. The owner is replaced only in the version that has the value, since another writer may change it meanwhile.
+The object is first written as a document of its own. If that is refused as a duplicate, the error names the *owner*,
+which is the document that has the value. The owner is then read, and replaced only if it is still in that version,
+since another writer may change it meanwhile. After such a conflict, the upsert starts again.
 """
 
 from __future__ import annotations
@@ -31,12 +32,13 @@ class Upsert:
 
     def run(self, put_alone: Callable[[], str]) -> str:
         """Write the value, and return its id. `put_alone` writes it under its own id, or a new one."""
-        # Upserts that meet take turns, like updates of one document.
+        # After a conflict, concurrent upserts in this process share a lock under this name, as updates of one document
+        # do.
         turn_name = f"{self._documents.name} by {self._fields}"
         return self._database.backend.retried(turn_name, partial(self._attempt, put_alone))
 
     def _attempt(self, put_alone: Callable[[], str]) -> str:
-        """Raise ConcurrencyError if the upsert has to begin again."""
+        """Try the upsert once, and return the id. Raises ConcurrencyError if it has to start again."""
         try:
             return put_alone()
         except DuplicateValue as error:
@@ -63,8 +65,10 @@ class Upsert:
         members = dict(self._members)
         model.note_fixed_id(self._value, members, theirs)
         body = self._documents.body_for(self._value, members, id)
-        # A command that expects a version, and keeps its unique values, is not checked against other documents. That
-        # would overlook duplicates from before the declaration, but is quick enough to get between frequent updates.
+        # The first try passes the version as a separate check, so that the write is also checked against other
+        # documents, and notices duplicates from before the declaration. After a lost race, the command itself expects
+        # the version. That skips the check if the unique values are unchanged, and is quick enough to get in between
+        # frequent updates.
         command = Command(id, body, version[id] if self._has_lost_race else None)
         try:
             return self._database.write(Transaction([command], {} if self._has_lost_race else version))[0].id

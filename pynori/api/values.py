@@ -1,6 +1,7 @@
-"""Values of other libraries, and registered types, as those of JSON.
+"""Defines `to_json`, the API's JSON encoder, and converts the values that msgspec cannot encode by itself.
 
-None of these libraries is imported here unless the program has given one of its values.
+These are the types that the user has registered, and the values of other libraries, such as pydantic, NumPy and pandas.
+They are recognized by their attributes and their names, so that none of those libraries has to be imported here.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ CUSTOM_TYPES: dict[type, CustomType] = {}
 
 
 def registered(kind: Any) -> CustomType | None:
-    """How a class, or its nearest base, was registered."""
+    """Return the conversion that is registered for a class or for its nearest base, or None."""
     bases = getattr(kind, "__mro__", ()) if CUSTOM_TYPES else ()
     return next((CUSTOM_TYPES[each] for each in bases if each in CUSTOM_TYPES), None)
 
@@ -36,7 +37,7 @@ def is_pydantic(model: type) -> bool:
 
 
 def plain(value: Any) -> Any:
-    """What msgspec can write, for a value that it cannot. Raises: TypeError."""
+    """Convert a value that msgspec cannot encode to one that it can. Raises TypeError if its type is not supported."""
     if custom := registered(type(value)):
         return custom.encode(value)
     if is_pydantic(type(value)):
@@ -58,21 +59,25 @@ def plain(value: Any) -> Any:
         return timedelta(value.days, value.seconds, value.microseconds)
     if hasattr(value, "tolist"):
         kind = getattr(getattr(value, "dtype", None), "kind", None)
-        # Of moments and spans in nanoseconds, numpy would make bare numbers.
+        # NumPy would turn timestamps and durations in nanoseconds into plain numbers, so convert them to microseconds
+        # first.
         return (value.astype(f"{kind}8[us]") if kind in ("M", "m") else value).tolist()
     if isinstance(value, int) or (isinstance(value, float) and abs(value) != float("inf")):
-        return value.real  # of the base class
+        return value.real  # This turns a subclass into a plain int or float.
     raise TypeError(f"the type {name} is not supported. Convert the value, or use pynori.register_type().")
 
 
 def pydantic_members(value: Any, excluded: set[str]) -> Any:
-    """The JSON values of a pydantic model, without some fields."""
+    """Return a pydantic model as a dict of JSON values, without the fields in `excluded`."""
     options = {"by_alias": True, "round_trip": True, "exclude": excluded or None}
     return _mended(value.model_dump(mode="json", **options), value.model_dump(**options))
 
 
 def _mended(dumped: Any, original: Any) -> Any:
-    """The JSON values of a pydantic model, with decimals as numbers."""
+    """Repair pydantic's JSON values, `dumped`, by comparing them with its Python values, `original`.
+
+    A Decimal, which pydantic writes as a string, becomes a number again. A secret that it has masked raises TypeError.
+    """
     if isinstance(dumped, dict) and isinstance(original, dict) and len(dumped) == len(original):
         return dict(zip(dumped, map(_mended, dumped.values(), original.values()), strict=True))
     if isinstance(dumped, list) and isinstance(original, list | tuple) and len(dumped) == len(original):
@@ -88,7 +93,7 @@ def _mended(dumped: Any, original: Any) -> Any:
 
 
 def moment_of(value: Any) -> datetime | None:
-    """The time that a string in ISO 8601 stands for, as queries read it: in UTC unless it says otherwise."""
+    """Parse an ISO 8601 string as queries do, in UTC unless it has a time zone. Return None for any other value."""
     if not (isinstance(value, str) and value[4:5] == value[7:8] == "-"):
         return None
     try:

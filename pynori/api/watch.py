@@ -1,4 +1,12 @@
-"""Follows the changes of a database. A watch is only a position, so it goes on after any break."""
+"""`Watch`, the change feed of a database or a collection.
+
+A watch keeps no connection and no state on the server, only a *position* in the database's changes. It repeatedly asks
+the backend for the changes after that position, and each request waits a while if there are none. So it survives any
+interruption, and a program can store the position and resume later.
+
+The work is split into `ask`, which blocks, and `take`, which does not, so that the asyncio form can run only `ask` in a
+thread.
+"""
 
 from __future__ import annotations
 
@@ -70,8 +78,8 @@ class Watch(Closing, Iterator[Change[T]]):
         self._asking = threading.Lock()
         page = database.backend.changes_after(since, collection, 0)
         self._waiting = deque(page.changes)
-        self._asked_position = page.position  # behind all that waits
-        self.position = page.position if since is None else since  # behind all that was given out
+        self._asked_position = page.position  # The position after the changes in `_waiting`.
+        self.position = page.position if since is None else since  # The position after the changes that were returned.
 
     def __repr__(self) -> str:
         return f"Watch({self._collection or 'all collections'}, position={self.position!r})"
@@ -88,11 +96,11 @@ class Watch(Closing, Iterator[Change[T]]):
         return change
 
     def deadline_ms(self) -> float:
-        """When a wait that begins now ends."""
+        """Return the time at which a wait for the next change ends, if it begins now."""
         return _now_ms() + self._quiet_ms
 
     def take(self) -> Change[T] | None:
-        """The next change that is here already."""
+        """Return the next change that has already been received, or None. This never blocks."""
         if not self._waiting or self._closed.is_set():
             return None
         changed = self._waiting.popleft()
@@ -100,7 +108,11 @@ class Watch(Closing, Iterator[Change[T]]):
         return Change(changed, self._model)
 
     def ask(self, deadline_ms: float) -> bool:
-        """Wait a moment for changes; False: the watch has ended. Raises: NodesNotReachable at the deadline."""
+        """Ask the backend for more changes, waiting a short while if there are none. Return False if the watch has
+        ended.
+
+        If no node can be reached, NodesNotReachable is raised only once the deadline has passed.
+        """
         with self._asking:
             if self._closed.is_set() or self._waiting:
                 return not self._closed.is_set()

@@ -1,10 +1,18 @@
-"""Writes and reads values by their annotations.
+"""Converts values to and from JSON, guided by their type annotations.
 
-msgspec and pydantic do the work wherever they keep a value as it is. This module takes a value apart only around what
-they would lose: the class of a subclass or of a union's member (the property `@class`), the dtype of an array whose
-annotation names none (`NAME@class`), private fields, the places of a Decimal in pydantic, and registered types.
+An annotation is called a `kind`. For each kind, `dumper_of` builds a *dumper*, which prepares a value for `to_json`,
+and `loader_of` builds a *loader*, which parses JSON into a value. A *record* is an object of a class with fields, and a
+`Shape` describes such a class (`shapes.py`).
 
-A dumper returns its argument itself when `to_json` may write it; a type without a dumper never needs more.
+msgspec and pydantic do the work wherever they preserve a value. This module takes a value apart only around what they
+would lose:
+
+- the class of a subclass or of a union's member, which is stored in the property `@class`;
+- the dtype of an array whose annotation names none, which is stored in `NAME@class`;
+- private fields, the decimal places of a Decimal in pydantic, and types that the user has registered.
+
+A dumper returns its very argument if `to_json` can write that as it is. A kind whose values never need preparing has no
+dumper.
 """
 
 from __future__ import annotations
@@ -30,7 +38,8 @@ from pynori.api.mapping.vector import as_vector, vector_text
 from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
 
 CLASS = "@class"
-MISFITS = (ValueError, TypeError, msgspec.DecodeError)  # what a value or a document raises that is not of its type
+# The errors that mean that a value or a document does not fit its type.
+MISFITS = (ValueError, TypeError, msgspec.DecodeError)
 Dumper = Callable[[Any], Any]
 Loader = Callable[[bytes], Any]
 _MARK = b'@class"'
@@ -42,7 +51,10 @@ _items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
-    """parent: the pydantic model that would otherwise write the value."""
+    """Return the dumper for an annotation, or None if its values need none.
+
+    `parent` is the pydantic model that contains the value, and would otherwise write it.
+    """
     options = options_of(kind)
     records = [shape for each in options if not registered(origin_of(each)) and (shape := shape_of(each))]
     others = [
@@ -56,7 +68,9 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
     typed_dicts = [each for each in records if each.library == "typed dict"]
     untagged = {each.of for each in records if len(records) == 1 or _names_itself(each, parent)}
 
-    known: dict[type, RecordCodec] = {}  # of the untagged classes, made late since a class may contain itself
+    # The codecs of the classes that need no `@class`. They are created at their first use, since a class may contain
+    # itself.
+    known: dict[type, RecordCodec] = {}
 
     def dump(value: Any) -> Any:
         if (record := known.get(type(value))) is not None:
@@ -80,13 +94,16 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
 
 
 def _names_itself(shape: Shape, parent: Shape | None) -> bool:
-    """Whether a member of a union has a tag of its own, by which its library finds it again."""
+    """Return whether a member of a union has a tag field by which its library recognizes it, and so needs no
+    `@class`.
+    """
     if shape.library == "msgspec":
         return shape.of.__struct_config__.tag is not None
     return parent is not None and any(get_origin(each.kind) is Literal for each in shape.fields)
 
 
 def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
+    """Return the dumper for one member of a union that is not a record, or None if it needs none."""
     origin = origin_of(kind)
     if custom := registered(origin):
         return lambda value: custom.encode(value) if isinstance(value, origin) else value
@@ -117,7 +134,7 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
 
 
 def _dump_bytes(form: str, value: Any) -> Any:
-    """As pydantic writes bytes, which is not as `to_json` does."""
+    """Encode bytes as pydantic does, which differs from `to_json`. Bytes that are not UTF-8 become a tagged object."""
     if not isinstance(value, bytes):
         return value
     if form != "utf8":
@@ -132,9 +149,13 @@ def _dump_bytes(form: str, value: Any) -> Any:
 
 
 def loader_of(kind: Any) -> Loader:
-    """What makes a value of JSON text. It raises MISFITS. Raises: NameError."""
+    """Return a function that parses JSON into a value of this kind, and raises one of MISFITS if it does not fit.
+
+    The library's own parser is used unless the kind needs this module or the JSON contains `@class`. Raises NameError
+    for an annotation that cannot be resolved.
+    """
     native = _native_loader(kind)
-    by_parts = cache(lambda: _loader_by_parts(kind))  # a class may contain itself
+    by_parts = cache(lambda: _loader_by_parts(kind))  # Built at its first use, since a class may contain itself.
 
     def load(text: bytes) -> Any:
         return native(text) if native is not None and text.find(_MARK) < 0 else by_parts()(text)
@@ -143,6 +164,7 @@ def loader_of(kind: Any) -> Loader:
 
 
 def _native_loader(kind: Any) -> Loader | None:
+    """Return the parser of msgspec or pydantic for a kind, or None if that cannot read all of it correctly."""
     if isinstance(kind, type) and is_pydantic(kind) and not registered(kind):
         return None if _escapes_pydantic(kind) else getattr(kind, "model_validate_json", None)
     if any(map(_escapes_msgspec, types_within(kind))):
@@ -158,12 +180,16 @@ def _is_ours(kind: Any) -> bool:
 
 
 def _escapes_msgspec(kind: Any) -> bool:
+    """Return whether msgspec cannot read this type itself."""
     shape = shape_of(kind)
     return _is_ours(kind) or (shape is not None and (shape.library == "pydantic" or _has_private_fields(shape)))
 
 
 def _escapes_pydantic(kind: Any) -> bool:
-    """Its JSON parser reads a Decimal as a float, and a table of SQLModel validates no JSON."""
+    """Return whether pydantic's JSON parser cannot read this type, or one inside it.
+
+    That parser does not know our own types, reads a Decimal as a float, and validates nothing in a table of SQLModel.
+    """
     return any(
         _is_ours(each) or each is Decimal or getattr(each, "model_config", {}).get("table")
         for each in types_within(kind)
@@ -175,12 +201,15 @@ def _has_private_fields(shape: Shape) -> bool:
 
 
 def _from_plain(wanted: Any, value: Any) -> Any:
-    """The reverse of `values.plain`, for the types that msgspec does not know."""
+    """Reverse `values.plain`: build a type that msgspec does not know from the string or number that it was
+    stored as.
+    """
     bases = (str, PurePath) if isinstance(value, str) else (int, float) if type(value) in (int, float) else ()
     return origin_of(wanted)(value) if is_a(wanted, bases) else value
 
 
 def _loader_by_parts(kind: Any) -> Loader:
+    """Return a loader that takes the outermost level of the JSON apart itself, and loads each part by its own kind."""
     origin, options = origin_of(kind), options_of(kind)
     if options != [kind]:
         return _union_loader(options, NoneType in get_args(shapes.bare(kind)))
@@ -207,7 +236,7 @@ def _loader_by_parts(kind: Any) -> Loader:
 
 
 def _array_of(values: Any, dtype: Any) -> Any:
-    """null stands for NaN."""
+    """Build a NumPy array from a decoded JSON list, in which null stands for NaN."""
     numpy = sys.modules["numpy"]
     array = numpy.array(values, dtype)
     if dtype is None and array.dtype == object and all(each is None or type(each) is float for each in array.flat):
@@ -217,7 +246,7 @@ def _array_of(values: Any, dtype: Any) -> Any:
 
 def _union_loader(options: list[Any], takes_none: bool) -> Loader:
     records = [shape for each in options if not registered(origin_of(each)) and (shape := shape_of(each))]
-    # A string may be the form of another member.
+    # Try `str` last, because a string may be the stored form of another member, such as a date.
     loaders = [loader_of(each) for each in sorted(options, key=lambda each: origin_of(each) is str)]
 
     def load(text: bytes) -> Any:
@@ -241,7 +270,10 @@ def _is_of_another_class(shape: Shape, class_name: str) -> bool:
 
 
 def _load_record(declared: list[Shape], members: dict[str, msgspec.Raw]) -> Any:
-    """`@class` chooses among the classes that the program has defined. Nothing is imported for it."""
+    """Build an object of a declared class, or of the subclass that `@class` names.
+
+    Only classes that the program has already defined are considered. Nothing is imported because of a document.
+    """
     shape = declared[0]
     if CLASS in members and CLASS not in shape.by_name:
         name = decode(bytes(members.pop(CLASS)))
@@ -276,12 +308,14 @@ class RecordCodec:
         return value if not own and self._is_native else self.members(value, own)
 
     def dump_mapping(self, value: Mapping[str, Any]) -> Mapping[str, Any]:
-        """A mapping that stands for an object of the class."""
+        """Prepare a mapping that stands for an object of the class."""
         own = {field.name: dumper(value[field.name]) for field, dumper in self._dumpers if field.name in value}
         return value if all(each is value[name] for name, each in own.items()) else {**value, **own}
 
     def _own_members(self, value: Any) -> dict[str, Any]:
-        """The properties that the library of the class must not write."""
+        """Return the properties that this module has to prepare, because the library of the class would not preserve
+        them.
+        """
         own = {}
         for field, dumper in self._dumpers:
             if (given := self._shape.value_of(value, field)) is not msgspec.UNSET:
@@ -295,6 +329,9 @@ class RecordCodec:
         return own
 
     def members(self, value: Any, own: dict[str, Any] | None = None) -> dict[str, Any]:
+        """Return all properties of an object as a dict. `own` is the result of `_own_members`, if that is already
+        known.
+        """
         shape, own = self._shape, self._own_members(value) if own is None else own
         if shape.library == "pydantic":
             attributes = {each.attribute for each in shape.fields if each.name in own}
@@ -334,7 +371,9 @@ class RecordCodec:
         return decode(text)
 
     def _made_of(self, values: dict[str, Any]) -> Any:
-        """As msgspec does it: without `__init__`, which may have other arguments."""
+        """Build an object from the values of its fields. Like msgspec, bypass `__init__`, which may take other
+        arguments.
+        """
         shape, model = self._shape, self._shape.of
         if shape.library == "msgspec":
             return model(**{shape.by_name[name].attribute: each for name, each in values.items()})
@@ -352,16 +391,20 @@ class RecordCodec:
             sys.modules["attr"].validate(made)
             getattr(made, "__attrs_post_init__", NoneType)()
         elif not any(_is_init_var(each) for each in model.__dataclass_fields__.values()):
-            getattr(made, "__post_init__", NoneType)()  # with an InitVar, its results are the stored fields
+            # With an InitVar it cannot be called, and its results are among the stored fields anyway.
+            getattr(made, "__post_init__", NoneType)()
         return made
 
 
 def _is_loose_array(field: FieldShape) -> bool:
+    """Return whether a field is a NumPy array whose annotation names no dtype."""
     return not field.is_custom and shapes.is_array(kind := shapes.sole(field.kind)) and not shapes.dtype_of(kind)
 
 
 def dtype_member(field: FieldShape, value: Any) -> dict[str, str]:
-    """The property that tells the dtype of an array, where neither its annotation nor its numbers do."""
+    """Return the property that records the dtype of an array, or {} if its annotation or its numbers already
+    imply it.
+    """
     dtype = getattr(value, "dtype", None)
     if dtype is None or dtype.kind not in "fiu" or dtype.name in ("float64", "int64") or not _is_loose_array(field):
         return {}
@@ -377,7 +420,7 @@ forget_codecs = _record_codec.cache_clear
 
 
 def field_text(shape: Shape, field: FieldShape, value: Any) -> bytes:
-    """The JSON of a value for one field. Raises: MISFITS."""
+    """Return the JSON of a value for one field. Raises one of MISFITS."""
     if shape.library == "pydantic" and type(value) is not str and shapes.stands_for(type(value)) is str:
         value = str(value)
     dumper = None if field.is_custom else dumper_of(field.kind, shape if shape.library == "pydantic" else None)
@@ -385,7 +428,7 @@ def field_text(shape: Shape, field: FieldShape, value: Any) -> bytes:
 
 
 def default_of(shape: Shape, field: FieldShape) -> Any:
-    """The JSON value of a default that is the same for all objects, or UNSET."""
+    """Return a field's default as a decoded JSON value, or UNSET if it has none or it differs between objects."""
     try:
         if field.default is None or not field.is_stored:
             return msgspec.UNSET

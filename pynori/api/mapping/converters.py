@@ -1,7 +1,11 @@
-"""Applies the converters of attrs to values that no constructor has seen: those of updates, and dicts for objects.
+"""Applies the converters of attrs classes to values that have not passed through a constructor.
 
-Reading runs no converter, because it has run before the value was stored. A program may therefore pass a value that is
-converted already, and a converter that would change its own result is left out.
+A *converter* is a function that attrs calls on a field's value when an object is created. Two kinds of values bypass
+it: the new values of an update, and dicts that stand for objects. Reading a document runs no converter, because it ran
+before the value was stored.
+
+A program may pass a value that is already converted, such as one that it has read. Converting that again must not
+change it, so a converter's result is discarded if the converter would change that result again (`_normalized`).
 """
 
 from __future__ import annotations
@@ -16,7 +20,7 @@ from pynori.errors import DocumentDoesNotFit
 
 
 def converted_field(field: FieldShape, value: Any) -> Any:
-    """A new value for a field, as the constructor would set it. Raises: DocumentDoesNotFit."""
+    """Return a new value for a field as the constructor would set it. Raises DocumentDoesNotFit."""
     if field.converter is not None:
         try:
             value = _normalized(field.converter, value)
@@ -26,7 +30,9 @@ def converted_field(field: FieldShape, value: Any) -> Any:
 
 
 def converted(kind: Any, value: Any) -> Any:
-    """A value in which the dicts that stand for objects have converted fields. Raises: DocumentDoesNotFit."""
+    """Return a value in which the fields of all dicts that stand for objects are converted. Raises
+    DocumentDoesNotFit.
+    """
     if not isinstance(value, dict | list | tuple):
         return value
     kind = shapes.sole(kind)
@@ -54,9 +60,13 @@ def _has_converters(kind: Any) -> bool:
 
 
 def _normalized(convert: Callable[[Any], Any], value: Any) -> Any:
+    """Return the converted value, or the value itself if it may already be converted and a second conversion is
+    harmful.
+    """
     try:
         result = convert(value)
-    except (TypeError, AttributeError):  # it takes another type than it returns
+    except (TypeError, AttributeError):
+        # The converter does not accept this type, so the value is taken to be its result.
         return value
     try:
         return result if convert(result) == result else value

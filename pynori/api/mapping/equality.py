@@ -1,8 +1,9 @@
-"""Lets `==` compare the objects of a class with `Vector` fields.
+"""Makes `==` work for the objects of a class with `Vector` fields.
 
-Those fields hold plain NumPy arrays, because libraries such as orjson take no subclass. The comparison of two arrays
-has no truth value, so the `==` of a dataclass or a model raises ValueError. Only then is it repeated, on copies in
-which each array is compared as a whole.
+Those fields hold plain NumPy arrays, because libraries such as orjson accept no subclass. Comparing two arrays gives an
+array, which has no truth value, so the `==` of a dataclass or a model raises ValueError. This module wraps the class's
+`==` and `!=`. If the original raises, the wrapper repeats it on copies in which each array is replaced by a
+`_WholeArray`.
 """
 
 from __future__ import annotations
@@ -59,6 +60,8 @@ def _whole(value: Any) -> Any:
 
 
 class _WholeArray:
+    """Wraps an array so that `==` compares all of it and returns a single bool."""
+
     __hash__ = None  # type: ignore[assignment]
 
     def __init__(self, array: Any) -> None:

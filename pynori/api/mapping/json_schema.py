@@ -1,8 +1,11 @@
 """Derives a JSON Schema from a class.
 
-The schema describes the form in which `codec.py` stores objects, which is not the one that msgspec's and pydantic's own
-schemas describe. Every object that can be stored fits. Where the stored form is up to the program, as with a
-serializer or a registered type, any value fits. So do further properties, which subclasses and `@class` need.
+The schema describes the form in which `codec.py` stores objects, which differs from what the schemas of msgspec and
+pydantic describe. It must accept every object that can be stored, so it is permissive wherever there is doubt. If the
+program decides the stored form, as with a serializer or a registered type, the schema is `{}`, which accepts any value.
+Additional properties are always allowed, because subclasses and `@class` need them.
+
+A `kind` is a type annotation, and its *notes* are the extra arguments of `Annotated`, such as constraints.
 """
 
 from __future__ import annotations
@@ -52,14 +55,17 @@ def derive_schema(kind: Any, id_attribute: str | None) -> JsonSchema:
 
 
 class _Deriver:
-    """Collects the definitions of nested classes."""
+    """Derives the schemas of classes and annotations, and collects those of nested classes for `$defs`."""
 
     def __init__(self) -> None:
         self.definitions: dict[str, JsonSchema] = {}
         self._names: dict[type, str] = {}
 
     def of_class(self, shape: Shape, id_attribute: str | None = None) -> JsonSchema:
-        """A field takes what any subclass stores in it, and is required if every subclass requires it."""
+        """Return the schema of a class with its subclasses.
+
+        A field accepts whatever any of them stores in it, and is required only if all of them require it.
+        """
         if getattr(shape.of, "__pydantic_root_model__", False):
             return {}
         if getattr(getattr(shape.of, "__struct_config__", None), "array_like", False):
@@ -129,7 +135,7 @@ class _Deriver:
             if name in self.definitions:
                 name = f"{name}-{len(self.definitions)}"
             self._names[shape.of] = name
-            self.definitions[name] = {}  # the class may contain itself
+            self.definitions[name] = {}  # Reserve the name first, since the class may contain itself.
             self.definitions[name] = self.of_class(shape)
         return {"$ref": f"#/$defs/{self._names[shape.of]}"}
 

@@ -1,8 +1,14 @@
-"""Carries a program's changes over to the stored text of a document, which keeps everything else as it is spelt.
+"""Merges a program's changes to an object into the stored JSON of its document, and leaves the rest as it is stored.
 
-There are three versions: the stored text, the text of the object as it was read, and its text now. The first may hold
-more than the second: unknown properties, and digits that a float lacks. Only texts are compared, never the identities
-of objects, so nothing that the class cannot see leaves its field.
+This is a three-way merge of JSON texts:
+
+- `stored` is the document as it is in the database;
+- `before` is the object as its class wrote it just after reading it;
+- `after` is the object as its class writes it now.
+
+`stored` may hold more than `before`: properties that the class does not know, and digits that a float lacks. Wherever
+`after` equals `before`, the stored text is kept. Only texts are compared, never the identities of objects, so data that
+the class cannot see never moves to another field.
 """
 
 from __future__ import annotations
@@ -25,7 +31,7 @@ class Baseline(NamedTuple):
     before: Members
 
     def merged(self, after: Members) -> Members:
-        """The properties to store for the object as it is now, which its class writes as `after`."""
+        """Return the properties to store for the object, which its class now writes as `after`."""
         return merged_members(self.stored, self.before, after)
 
 
@@ -34,9 +40,10 @@ def merged_text(origin: Origin, after: msgspec.Raw) -> msgspec.Raw:
 
 
 def merged_members(stored: Mapping[str, Any], before: Mapping[str, Any], after: Mapping[str, Any]) -> Members:
-    """All values are `Raw`."""
+    """Merge the three versions of a JSON object, property by property. All values are undecoded JSON (`Raw`)."""
     merged = {name: each for name, each in stored.items() if name in after or name not in before}
-    if before.get(CLASS) != after.get(CLASS):  # another class has other defaults
+    # The object has changed its class, whose defaults may differ, so store all its fields.
+    if before.get(CLASS) != after.get(CLASS):
         return {**merged, **after}
     for name, each in after.items():
         if before.get(name) != each:
@@ -57,7 +64,11 @@ def _merged(stored: msgspec.Raw, before: msgspec.Raw, after: msgspec.Raw) -> msg
 
 
 def _merged_items(stored: list[msgspec.Raw], before: list[msgspec.Raw], after: list[msgspec.Raw]) -> list[msgspec.Raw]:
-    """An item that is unchanged keeps its text wherever it has moved; a changed one is known by its position."""
+    """Merge the three versions of a list.
+
+    An unchanged item keeps its stored text, wherever it has moved. A changed item is matched with a remaining old item
+    by order, if that is unambiguous, and merged with it. `found` has the old position of each item of `after`.
+    """
     if len(stored) != len(before) or not all(map(corresponds, stored, before)):  # a set, or a list that was sorted
         return after
     found: list[int | None] = [at if before[at : at + 1] == [each] else None for at, each in enumerate(after)]
@@ -78,7 +89,11 @@ def _merged_items(stored: list[msgspec.Raw], before: list[msgspec.Raw], after: l
 
 
 def with_renewed(stored: msgspec.Raw, first: msgspec.Raw, second: msgspec.Raw) -> msgspec.Raw:
-    """A stored text, with the first reading of each property that it lacks and that differs between two readings."""
+    """Return the stored JSON with the missing properties whose defaults differ at each read, such as a random UUID.
+
+    `first` and `second` are the class's JSON for two separate reads of `stored`. Such a property differs between them,
+    and gets its value from `first`.
+    """
     if first == second:
         return stored
     if all(map(is_object, (stored, first, second))):

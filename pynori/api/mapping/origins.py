@@ -1,6 +1,9 @@
-"""Where the parts of an object are in the text that it was read from.
+"""Finds where the parts of an object are in the stored JSON from which it was read.
 
-That text may hold more than the object: unknown properties, and digits that a float lacks.
+The stored JSON may hold more than the object: properties that the class does not know, and digits that a float lacks.
+When an update moves or copies a value, as in `billing=P.shipping`, those should go with it. An `Origin` pairs the
+stored JSON of a value with the JSON that its class wrote just after reading it, and can be followed down to its
+properties and list items.
 """
 
 from __future__ import annotations
@@ -20,9 +23,10 @@ texts_of_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
 
 
 class Origin:
-    """A value as it is stored, and as its class wrote it just after reading it.
+    """One value in two forms: `stored` as it is in the database, and `before` as its class wrote it after reading it.
 
-    position: in its stored list. keeps_order: the class is known to leave the items of all lists in their places.
+    `position` is its index in the stored list, if it is an item. `keeps_order` says that the class is known never to
+    reorder a list.
     """
 
     def __init__(self, stored: msgspec.Raw, before: msgspec.Raw, position: int = 0, keeps_order: bool = False) -> None:
@@ -39,7 +43,7 @@ class Origin:
 
     @cached_property
     def members(self) -> dict[str, Origin]:
-        """The properties that both texts have."""
+        """The origins of the properties that both forms have, by name."""
         if not (is_object(self.stored) and is_object(self.before)):
             return {}
         stored, before = members_of(self.stored), members_of(self.before)
@@ -49,7 +53,10 @@ class Origin:
 
     @cached_property
     def items(self) -> list[Origin | None]:
-        """In the order of the object, which a set or a validator may have changed."""
+        """The origin of each item of a list, or None for one whose stored item cannot be identified.
+
+        They are in the order of the object, which may differ from the stored order because of a set or a validator.
+        """
         if not is_list(self.before):
             return []
         before = texts_of_items(self.before)
@@ -61,15 +68,16 @@ class Origin:
 
     @property
     def is_read_as_stored(self) -> bool:
-        """False if the class has made another value of it."""
+        """Whether the two forms agree. They do not if the class has converted the value to another one."""
         return corresponds(self.stored, self.before)
 
 
-Source = Origin | list["Source"] | None  # of a computed value: its own origin, or those of its items
+# Where a computed value comes from: one origin, a list with the source of each item, or None if it is new.
+Source = Origin | list["Source"] | None
 
 
 def item_sources(source: Source, count: int) -> list[Source]:
-    """The sources of the items of a list that has so many."""
+    """Return the source of each item of a list with `count` items. All are None if `source` does not fit that count."""
     items = source.items if isinstance(source, Origin) else source or []
     return [*items] if len(items) == count else [None] * count
 
@@ -83,6 +91,7 @@ def is_list(text: msgspec.Raw) -> bool:
 
 
 def _stored_positions(stored: list[msgspec.Raw], before: list[msgspec.Raw], keeps_order: bool) -> list[int | None]:
+    """Return the index in `stored` of each item of `before`, or None where it is uncertain."""
     if len(stored) == len(before) and (keeps_order or all(map(corresponds, stored, before))):
         return list(range(len(stored)))
     return paired_positions([decode(bytes(text)) for text in stored], [decode(bytes(text)) for text in before])
@@ -90,7 +99,9 @@ def _stored_positions(stored: list[msgspec.Raw], before: list[msgspec.Raw], keep
 
 @lru_cache(CLASSES_CACHED)
 def _keeps_order(root: Shape) -> bool:
-    """Whether a class has no set at any depth, and no code that gets hold of a list."""
+    """Return whether a class certainly keeps the order of all lists: it has no set at any depth, and no code that sees
+    a list.
+    """
     for shape in filter(None, map(shape_of, types_within(root.of))):
         if not shape.fields and not shape.is_passive:  # a root model of pydantic
             return False
@@ -104,11 +115,12 @@ def _keeps_order(root: Shape) -> bool:
 
 
 def corresponds(stored: msgspec.Raw, before: msgspec.Raw) -> bool:
+    """Return whether `before` can be an unconverted reading of `stored`. Properties that only one has are ignored."""
     return stored == before or _agrees(decode(bytes(stored)), decode(bytes(before)))
 
 
 def _agrees(stored: Any, before: Any) -> bool:
-    """Whether two values are the same, as far as both have properties."""
+    """Compare two decoded values, ignoring properties that only one has. Two spellings of the same time are equal."""
     if isinstance(stored, dict) and isinstance(before, dict):
         return all(_agrees(stored[name], before[name]) for name in stored.keys() & before.keys())
     if isinstance(stored, list) and isinstance(before, list):

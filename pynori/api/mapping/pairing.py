@@ -1,7 +1,12 @@
-"""Finds the stored item from which each item of a list was read, if the class may sort, convert or drop items.
+"""Finds the stored item from which each item of a list was read, when the class may sort, convert or drop items.
 
-The items are divided into ever smaller groups by the values that both sides have. An item gets a position only if its
-group leaves no doubt, because a wrong one would give it the unknown properties of another.
+An update needs this to keep the unknown properties of each item (`origins.py`). A wrong match would give an item those
+of another, so an item is matched only if there is no doubt.
+
+Each item is flattened to its *leaves*, which are its scalar values by their paths. All stored and all read items start
+in one group. For one path after the other, each group is split by the value at that path, first by exact values and
+then by normalized ones. A group with one stored and one read item is a match. In a larger group, items are matched by
+their order if that is safe.
 """
 
 from __future__ import annotations
@@ -17,7 +22,10 @@ Leaves = dict[Path, Hashable]  # the scalars within an item
 
 
 class _Group(NamedTuple):
-    """The leaves of some items by their positions. is_rest: no value has shown that they belong together."""
+    """Stored and read items that may belong together, each as its leaves by its position in the list.
+
+    `is_rest` marks the leftover group, whose items no common value has brought together.
+    """
 
     stored: dict[int, Leaves]
     read: dict[int, Leaves]
@@ -25,7 +33,7 @@ class _Group(NamedTuple):
 
 
 def paired_positions(stored: list[Any], read: list[Any]) -> list[int | None]:
-    """For each item that was read, its position among the stored ones. Both are decoded JSON."""
+    """Return the index in `stored` of each item of `read`, or None where it is uncertain. Both are decoded JSON."""
     stored_leaves, read_leaves = ([dict(_leaves_of(item, ())) for item in items] for items in (stored, read))
     paths = dict.fromkeys(path for leaves in read_leaves for path in leaves)
     groups = [_Group(dict(enumerate(stored_leaves)), dict(enumerate(read_leaves)), True)]
@@ -51,7 +59,11 @@ def _leaves_of(value: Any, path: Path) -> Iterator[tuple[Path, Hashable]]:
 
 
 def _divided(group: _Group, path: Path, spelling: Callable[[Any], Hashable]) -> Iterator[_Group]:
-    """A group for each value at a path that can have been read from as many stored items, and one for the others."""
+    """Split a group by the value at `path`. Two values count as the same if `spelling` gives the same result for them.
+
+    A value gets a group of its own if its read items can all come from its stored items, allowing for items that the
+    class has dropped. The remaining items are yielded last, as one group.
+    """
     by_value: dict[Hashable, _Group] = {}
     for side, items in enumerate((group.stored, group.read)):
         for at, leaves in items.items():
@@ -71,7 +83,9 @@ def _divided(group: _Group, path: Path, spelling: Callable[[Any], Hashable]) -> 
 
 
 def _is_in_order(group: _Group) -> bool:
-    """Whether the order decides: the items of one side are all alike, or each agrees with the one at its place."""
+    """Return whether a group's items can be matched by order: the read ones are all equal, or each agrees with its
+    partner.
+    """
     if not group.is_rest and len(group.stored) >= len(group.read):
         first, *others = group.read.values()
         if all(leaves == first for leaves in others):
@@ -85,7 +99,9 @@ def _is_in_order(group: _Group) -> bool:
 
 
 def _normal_form(value: Any) -> Hashable:
-    """What usual conversions leave of a scalar: the time of a timestamp, a number, or letters without their case."""
+    """Return the part of a scalar that common conversions preserve: a point in time, a number, or its letters and
+    digits.
+    """
     if (moment := moment_of(value)) is not None:
         return moment - moment.min.replace(tzinfo=UTC)
     try:

@@ -1,6 +1,11 @@
-"""The safety net under `merging`: the merged text of a field is read back as its plain text is, or gives way to it.
+"""Checks the result of a merge (`merging.py`) by reading it back, and repairs it if it is wrong.
 
-A part that was merged with the wrong stored text can thus lose unknown properties, but no declared value.
+A changed field has two candidate texts. The *plain* one is the JSON that the class writes for the new value. The
+*merged* one also keeps what only the stored JSON had, such as unknown properties. The merged text is stored only if the
+class reads it as the intended value. Otherwise the parts that differ, or else the whole field, fall back to the plain
+text.
+
+A part that was merged with the wrong stored text can thus lose unknown properties, but never a declared value.
 """
 
 from __future__ import annotations
@@ -30,9 +35,11 @@ class Reading(NamedTuple):
 def read_back(
     shape: Shape, fields: Sequence[FieldShape], merged: Members, changed: Reading, read: Callable[[Members], Reading]
 ) -> tuple[Members, Any]:
-    """The properties to store for a changed object, and what they are read as. Raises: DocumentDoesNotFit.
+    """Return the properties to store for a changed object, and the object that they are read as.
 
-    fields: those whose merged text is not their plain one.
+    `merged` is the result of the merge, and `fields` are those whose merged text differs from their plain one.
+    `changed` is the object as the program has left it. `read` reads some properties through the class. Raises
+    DocumentDoesNotFit.
     """
 
     def agree(field: FieldShape, expected: Reading, actual: Reading) -> bool:
@@ -63,7 +70,10 @@ def read_back(
 
 
 def _repaired(merged: msgspec.Raw, plain: msgspec.Raw, actual: msgspec.Raw | None) -> msgspec.Raw:
-    """A merged text in which only the properties that are read differently are plain. Lists get only missing ones."""
+    """Return a merged text in which the properties that were read back wrongly are replaced by their plain text.
+
+    `actual` is what the class writes after reading `merged`. In a list, only missing properties are added.
+    """
     if actual is None:
         return plain
     if actual == plain:
@@ -78,7 +88,9 @@ def _repaired(merged: msgspec.Raw, plain: msgspec.Raw, actual: msgspec.Raw | Non
 
 
 def _unordered(text: msgspec.Raw) -> str:
-    """A form of a text that does not depend on the order within sets and dicts."""
+    """Return a canonical form of some JSON that does not depend on the order of items and properties, for comparing
+    sets.
+    """
     if is_object(text):
         return "{" + ",".join(sorted(f"{name!r}:{_unordered(part)}" for name, part in members_of(text).items())) + "}"
     if is_list(text):

@@ -1,9 +1,15 @@
-"""The other classes whose objects may be stored where a class is read, such as `Cat` for `Dog`.
+"""Finds the *relatives* of a class: other classes whose objects may be stored in the same collection, as `Cat` for
+`Dog`.
 
-They are the classes that derive from a common base with fields, or share a union with it that the program has opened or
-that has a name in its module. A name in `@class` that is not among them may be a subclass that this program lacks, and
-is read as the declared class.
-A class is a view of a sibling that has all its fields, as `PublicUser` is of `StoredUser`. It reads such documents.
+A document names its class in the property `@class`. If that names a relative of the class that reads it, the document
+belongs to the relative. Any other unknown name may be a subclass that this program lacks, so such a document is read as
+the declared class.
+
+Two classes are relatives if they derive from a common base with fields, or are members of one union. A union counts if
+the program has opened a collection for it, or if it has a name in the module of one of its members.
+
+A class is a *view* of a relative that has all of its fields, as `PublicUser` is of `StoredUser`. A view may read that
+relative's documents.
 """
 
 from __future__ import annotations
@@ -17,7 +23,7 @@ from typing import Any, Literal, get_args, get_origin
 from pynori.api.mapping.shapes import Shape, bare, options_of, shape_of
 
 _lock = threading.Lock()
-_partners: dict[type, frozenset[type]] = {}  # by class, the members of its unions
+_partners: dict[type, frozenset[type]] = {}  # For each class, the members of all known unions that contain it.
 
 
 def note_union(members: Sequence[Shape]) -> None:
@@ -30,9 +36,10 @@ def note_union(members: Sequence[Shape]) -> None:
 def note_unions_beside(member: type) -> None:
     """Note the unions of a class that have a name in its module, such as `Payment = Card | Bank`."""
     for value in list(_names_in(member.__module__).values()):
-        if type(value).__module__ not in ("types", "typing", "typing_extensions"):  # a proxy must not be touched
+        # Skip other objects untouched, since any attribute of a proxy may run code.
+        if type(value).__module__ not in ("types", "typing", "typing_extensions"):
             continue
-        with suppress(NameError):  # of an alias that is evaluated at its first use
+        with suppress(NameError):  # An alias that is evaluated at its first use may name something undefined.
             classes = [option for option in map(bare, options_of(value)) if isinstance(option, type)]
             if member in classes:
                 note_union(list(filter(None, map(_shape_or_none, classes))))
@@ -54,7 +61,7 @@ def _names_in(module: str) -> dict[str, Any]:
 
 
 def relatives_of(declared: Iterable[Shape]) -> set[str]:
-    """The names of those classes."""
+    """Return the names of the relatives of some classes. Their own subclasses are not included."""
     own = [shape for base in declared for shape in base.family()]
     ancestors = {ancestor for shape in own for ancestor in shape.of.__mro__}
     related = _families_of(ancestors | _partners_of(ancestors))
@@ -62,7 +69,9 @@ def relatives_of(declared: Iterable[Shape]) -> set[str]:
 
 
 def is_view_of(view: Shape, relative: str) -> bool:
-    """Whether a class can read the objects of a relative without inventing a field. Members of a union never can."""
+    """Return whether the named relative has all fields of `view`. Members of one union are never views of each
+    other.
+    """
     ancestors = set(view.of.__mro__)
     if any(shape.of.__name__ == relative for shape in _families_of(_partners_of(ancestors) - ancestors)):
         return False
@@ -89,7 +98,7 @@ def _shape_or_none(kind: type) -> Shape | None:
 
 
 def tag_of(shape: Shape) -> tuple[str, Any] | None:
-    """The property and the value by which the library of a class tells it from the other members of a union."""
+    """Return the property and the value by which a class's library tells it from other members of a union, or None."""
     if shape.library == "msgspec" and (config := shape.of.__struct_config__).tag is not None:
         return config.tag_field, config.tag
     for field in shape.fields:

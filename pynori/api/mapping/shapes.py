@@ -1,4 +1,11 @@
-"""The fields of dataclasses, TypedDicts, and attrs, msgspec and pydantic models in one form, and their annotations."""
+"""Describes users' classes in one form, whichever library they come from, and inspects type annotations.
+
+A `Shape` describes a dataclass, a TypedDict, or an attrs, msgspec or pydantic model, and a `FieldShape` one of its
+fields. The rest of the API works with these, so that it rarely has to know the library.
+
+A `kind` is a type annotation, such as `list[int] | None`. The functions in the second half of this module take
+annotations apart.
+"""
 
 from __future__ import annotations
 
@@ -25,19 +32,25 @@ _WRAPPERS = (typing.Annotated, typing.Required, typing.NotRequired, typing.Final
 
 
 class FieldShape(NamedTuple):
+    """One field of a class. `attribute` is its name in Python, and `default` a function that returns its default."""
+
     attribute: str
-    name: str  # in documents
+    name: str  # Its name in documents.
     kind: Any
     default: Callable[[], Any] | None = None
     is_stored: bool = True
     is_custom: bool = False  # the class serializes it in its own way
     is_constrained: bool = False  # its type alone does not say which values are valid
-    other_names: tuple[str, ...] = ()  # under which it is read too
-    converter: Callable[[Any], Any] | None = None  # of attrs
+    other_names: tuple[str, ...] = ()  # Aliases under which it is also read.
+    converter: Callable[[Any], Any] | None = None  # Its converter, in an attrs class.
 
 
 class Shape:
-    """is_passive: making an object runs no code of the class that could check, change or derive a field."""
+    """The fields of the class `of`.
+
+    The class is *passive* if creating an object runs none of its own code that could check, change or derive a field,
+    such as a validator or `__post_init__`.
+    """
 
     def __init__(self, of: Any, library: Library, fields: list[FieldShape], is_passive: bool) -> None:
         self.of = of
@@ -48,27 +61,31 @@ class Shape:
         self.by_name = {each.name: each for each in fields}
 
     def family(self) -> Iterator[Shape]:
-        """This shape and those of all subclasses, the newest definitions first."""
+        """Yield this shape and those of all subclasses, the newest definitions first."""
         yield self
         for each in reversed(self.of.__subclasses__()) if self.library != "typed dict" else ():
             if shape := shape_of(each):
                 yield from shape.family()
 
     def factory_of(self, field: FieldShape) -> Any:
-        """The function that makes the default of a field for each object, or None."""
+        """Return the function that makes a field's default for each object, or None if the default is constant or
+        missing.
+        """
         if self.library == "pydantic":
             return self.of.model_fields[field.attribute].default_factory
         return None if getattr(field.default, "func", None) is _constant else field.default
 
     def value_of(self, record: Any, field: FieldShape) -> Any:
-        """UNSET for a field without a value."""
+        """Return the value of a field in an object, or UNSET if it has none."""
         if self.library == "typed dict":
             return record.get(field.name, msgspec.UNSET)
         return getattr(record, field.attribute, msgspec.UNSET)
 
 
 def shape_of(kind: Any) -> Shape | None:
-    """None for a type without fields. Raises: NameError for an annotation that cannot be resolved."""
+    """Return the shape of a class, or None for a type without fields. Raises NameError for an unresolvable
+    annotation.
+    """
     origin: Any = origin_of(kind)
     return _shape_of(origin) if isinstance(origin, type) else None
 
@@ -108,7 +125,7 @@ def _shape_of(model: Any) -> Shape | None:
 
 
 def _converter_of(attribute: Any) -> Callable[[Any], Any] | None:
-    """None for a converter of attrs that needs the object."""
+    """Return the converter of an attrs field as a function of the value alone, or None if it needs the object too."""
     converter = attribute.converter
     if not hasattr(converter, "takes_self"):
         return typing.cast("Callable[[Any], Any]", converter)
@@ -165,7 +182,9 @@ def _of_pydantic(model: Any) -> Shape:
 
 
 def stands_for(kind: Any) -> Any:
-    """The plain type of one that pydantic validates, such as `EmailStr`, a URL or `AwareDatetime`, else the type."""
+    """Return the plain type behind a validated one, such as `str` for `EmailStr` or a URL. Other types are
+    unchanged.
+    """
     module, name = getattr(kind, "__module__", ""), getattr(kind, "__name__", "")
     if module in ("pydantic.networks", "ipaddress"):
         return str
@@ -173,7 +192,7 @@ def stands_for(kind: Any) -> Any:
 
 
 def bare(kind: Any) -> Any:
-    """An annotation without what only decorates it. A type variable is Any."""
+    """Strip `Annotated`, `Required`, `Final`, `NewType` and aliases from an annotation. A type variable becomes Any."""
     while True:
         if get_origin(kind) in _WRAPPERS:
             kind = get_args(kind)[0]
@@ -186,7 +205,7 @@ def bare(kind: Any) -> Any:
 
 
 def origin_of(kind: Any) -> Any:
-    """`list` for `list[int]`."""
+    """Return the class of an annotation without its arguments, such as `list` for `list[int]`."""
     if type(kind) is type:
         return kind
     kind = bare(kind)
@@ -195,14 +214,14 @@ def origin_of(kind: Any) -> Any:
 
 
 def options_of(kind: Any) -> list[Any]:
-    """The members of a union but None, or the one type."""
+    """Return the members of a union other than None. For any other annotation, return a list with only that."""
     if origin_of(kind) not in (typing.Union, UnionType):
         return [kind]
     return [each for member in get_args(bare(kind)) for each in options_of(member) if each is not NoneType]
 
 
 def sole(kind: Any) -> Any:
-    """`X` for `X | None`, and Any for a union of more."""
+    """Return `X` for both `X` and `X | None`, and Any for a union of several types."""
     options = options_of(kind)
     return bare(options[0]) if len(options) == 1 else Any
 
@@ -229,7 +248,9 @@ def is_vector(kind: Any) -> bool:
 
 
 def item_of(kind: Any, position: int | None = None) -> Any:
-    """The type of a sequence's items, or of a mapping's values."""
+    """Return the type of a sequence's items or of a mapping's values. For a fixed tuple, `position` selects the
+    item.
+    """
     arguments = get_args(bare(kind))
     if origin_of(kind) is tuple and arguments[-1:] != (...,):
         return arguments[position] if position is not None and position < len(arguments) else Any
@@ -237,7 +258,7 @@ def item_of(kind: Any, position: int | None = None) -> Any:
 
 
 def dtype_of(kind: Any) -> Any:
-    """The scalar type in the annotation of an array; None: it names none."""
+    """Return the scalar type in the annotation of a NumPy array, or None if it names none."""
     numpy = sys.modules["numpy"]
     for each in get_args(bare(kind)):
         if each in numpy.sctypeDict.values():
@@ -248,7 +269,7 @@ def dtype_of(kind: Any) -> Any:
 
 
 def types_within(kind: Any, seen: set[type] | None = None) -> Iterator[Any]:
-    """A type, and all that its values may contain."""
+    """Yield a type, and recursively the types of everything that its values may contain."""
     seen = set() if seen is None else seen
     yield (kind := bare(kind))
     inner = [] if get_origin(kind) is Literal or is_array(kind) else list(get_args(kind))

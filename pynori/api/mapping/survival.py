@@ -1,6 +1,9 @@
-"""Compares a value with what was read back from its JSON, and names the first part that has not survived.
+"""Checks that a value survives being stored: compares it with what was read back from its JSON.
 
-What the annotation asks for is no loss: a tuple in a `list[str]` field comes back as a list. Under `Any` it is one.
+`loss_of` returns the first part that differs, as a `Loss`, so that a write can be refused with an exact message.
+
+A conversion that the annotation asks for is not a loss. For example, a tuple in a `list[str]` field may come back as a
+list. In a field of the type `Any`, the same conversion is a loss.
 """
 
 from __future__ import annotations
@@ -20,6 +23,8 @@ _PLAIN = (str, bytes, int, float, Decimal, list, tuple, dict, set)
 
 
 class Loss(NamedTuple):
+    """A part of a value that is not read back as it was given. `path` locates it, as in `.lines[0].price`."""
+
     path: str
     given: Any
     read: Any
@@ -29,7 +34,11 @@ class Loss(NamedTuple):
 
 
 def loss_of(given: Any, read: Any, kind: Any, converts: bool = False, skipped: str | None = None) -> Loss | None:
-    """converts: strings may stand for other types. skipped: an attribute that is not compared."""
+    """Return the first difference between `given` and `read`, or None if the value has survived.
+
+    `kind` is the value's annotation. With `converts`, a given string may be read as the declared type, such as a date.
+    `skipped` names an attribute that is not compared.
+    """
     if _is_equal(given, read):
         return None
     kind = shapes.sole(kind)
@@ -41,7 +50,8 @@ def loss_of(given: Any, read: Any, kind: Any, converts: bool = False, skipped: s
     elif shape := shape_of(kind if isinstance(read, dict) else type(read)):
         if type(given) is type(read):
             return _in_record(given, read, shape, converts, skipped)
-        is_same = not isinstance(given, shape.of if shape.library != "typed dict" else ())  # else it is converted
+        # Anything else, such as a dict, was meant to be converted to the class.
+        is_same = not isinstance(given, shape.of if shape.library != "typed dict" else ())
     elif isinstance(given, Mapping) and isinstance(read, Mapping) and given.keys() == read.keys():
         losses = ((f"[{key!r}]", loss_of(given[key], read[key], item_of(kind), converts)) for key in given)
         return _first(losses)
@@ -58,7 +68,8 @@ def loss_of(given: Any, read: Any, kind: Any, converts: bool = False, skipped: s
     elif isinstance(read, set | frozenset):
         is_same = is_declared and read == set(given)
     elif isinstance(given, datetime) and isinstance(read, datetime) and given.tzinfo and read.tzinfo:
-        is_same = given.astimezone(UTC) == read.astimezone(UTC)  # in a repeated hour, == is false across zones
+        # In the hour that the end of daylight saving time repeats, == is always false across time zones.
+        is_same = given.astimezone(UTC) == read.astimezone(UTC)
     elif isinstance(given, float | Decimal) and isinstance(read, float | Decimal):
         is_same = (is_declared and Decimal(str(given)) == Decimal(str(read))) or (given != given and read != read)
     else:
@@ -69,7 +80,7 @@ def loss_of(given: Any, read: Any, kind: Any, converts: bool = False, skipped: s
 def _is_equal(given: Any, read: Any) -> bool:
     try:
         return bool(given == read) and not getattr(type(given), "ndim", None)
-    except (ValueError, TypeError, ArithmeticError):  # arrays have no one truth
+    except (ValueError, TypeError, ArithmeticError):  # The comparison of arrays has no single truth value.
         return False
 
 
@@ -78,6 +89,9 @@ def _first(losses: Any) -> Loss | None:
 
 
 def _in_record(given: Any, read: Any, shape: Shape, converts: bool, skipped: str | None) -> Loss | None:
+    """Return the first loss among the fields of two objects of one class, including pydantic's extra and
+    private ones.
+    """
     parts = [
         (each.attribute, shape.value_of(given, each), shape.value_of(read, each), each.kind)
         for each in shape.fields

@@ -1,11 +1,15 @@
-"""Updates of documents that a validator of the class upgrades whenever it reads them.
+"""Handles updates of documents in an old form, which a validator of the class *upgrades* whenever it reads them.
 
-An update keeps all other properties as they are stored. Where a validator converts an old form, that is not enough: it
-may put the old value back, or stop supplying the other fields. Then the upgraded fields are stored too.
+An update normally stores only the fields that it sets. With such a validator, that may not be enough. Suppose that it
+derives `first` and `last` from an old property `name`, and the update sets `first`. At the next read, the validator may
+put the old value back, or it may see the new form and no longer supply `last`. In those cases, the upgraded fields are
+stored too.
 
-A validator may also mask a stored value, or derive one field from another. What it shows must not be stored then, so a
-stored value is replaced only where the update would otherwise have no effect. No property is ever dropped, since
-another class may need it.
+But a validator may also mask a stored value, or derive one field from another, and what it shows must then not be
+stored. So a stored value is replaced only where the update would otherwise have no effect. No property is ever dropped,
+since another class may need it.
+
+Validators are opaque, so all of this is found out by trial reads (`Reread`).
 """
 
 from __future__ import annotations
@@ -70,7 +74,7 @@ def _with_upgrade(
         return updated
     kept_if_supplied = [name for name in changed if intended.get(name) == updated.get(name)]
     if actual is not None and any(actual.get(name) != updated.get(name) for name in kept_if_supplied):
-        return _with_needed(updated, supplied, changed, reread)  # or the next read would undo the update
+        return _with_needed(updated, supplied, changed, reread)  # Otherwise the next read would undo the update.
     replaces_old_form = any(stored.get(name) != before.get(name) for name in changed)
     if not replaces_old_form:
         return updated
@@ -121,7 +125,7 @@ def _refuse_overridden(shape: Shape, before: Members, updated: Members, changed:
         as_put = _reading(declared | {name: updated[name]}, reread)
         if as_put is None or as_put.get(name) == old_text:
             continue
-        # A fallback for empty values is no override.
+        # If the class uses the other property only as a fallback for an empty value, it will keep the probe.
         with_probe = _reading(updated | {name: _PROBE}, reread)
         if with_probe is not None and with_probe.get(name) == old_text:
             raise DocumentDoesNotFit(

@@ -1,4 +1,8 @@
-"""The field type `Vector[384]`. NumPy is imported when the first vector is read or written."""
+"""The field type `Vector[384]`, for embeddings.
+
+`Vector` is only an annotation. The value of such a field is a NumPy array of float32, and is stored as the Base64 of
+its bytes. NumPy is imported when the first vector is read or written.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +56,10 @@ def _sized(dimensions: int) -> type[Vector]:
 
 
 def as_vector(value: Any, dimensions: int | None) -> Any:
-    """The value of a field for numbers, or for a vector's stored form. Raises: ValueError."""
+    """Convert a sequence of numbers, or a vector's stored form, to a float32 array.
+
+    Raises ValueError unless it has `dimensions` finite numbers. If `dimensions` is None, any size but 0 is accepted.
+    """
     import numpy
 
     if isinstance(value, dict) and "@vector" in value:
@@ -73,5 +80,5 @@ def as_vector(value: Any, dimensions: int | None) -> Any:
 
 
 def vector_text(value: Any, dimensions: int | None) -> str:
-    """The stored form of a vector: its bytes in Base64. Raises: ValueError."""
+    """Return the stored form of a vector, which is its bytes in Base64. Raises ValueError."""
     return b2a_base64(as_vector(value, dimensions).tobytes(), newline=False).decode()

@@ -1,7 +1,10 @@
-"""Writes many objects of a flat class with vectors at once, as `put_many` does for embeddings.
+"""A fast path of `put_many`, which encodes many objects of a flat class with `Vector` fields at once.
 
-The vectors are checked as one matrix. The other fields are read back together, which is the check that every object
-gets. If anything is unusual, the caller takes the objects one by one, and so finds the row and the reason.
+Normally each object is encoded and then read back, to check that it survives. Here the work is done by column instead.
+The vectors are validated as one matrix, and the other fields are read back together in one call.
+
+If anything is unusual, the result is None. The caller then encodes the objects one by one, and so finds the faulty row
+and the reason.
 """
 
 from __future__ import annotations
@@ -27,7 +30,7 @@ _ROWS_AT_ONCE = 256  # their matrix stays in the CPU's cache, and in memory that
 
 
 class VectorBatch:
-    """Use `of`."""
+    """The encoder for one class. Create it with `of`, which checks that the class is suitable."""
 
     def __init__(self, shape: Shape) -> None:
         self._shape = shape
@@ -40,7 +43,7 @@ class VectorBatch:
 
     @classmethod
     def of(cls, shape: Shape) -> VectorBatch | None:
-        """None: the class has no vector, or needs more than its annotations to be written."""
+        """Return an encoder, or None if the class has no vector, or if its annotations alone do not decide its JSON."""
         if not shape.is_passive or not any(shapes.is_vector(field.kind) for field in shape.fields):
             return None
         options = getattr(shape.of, "model_config", None) or getattr(shape.of, "__private_attributes__", None)
@@ -49,7 +52,10 @@ class VectorBatch:
         return cls(shape) if is_plain and all(map(_is_plain, shape.fields)) else None
 
     def texts(self, values: Sequence[Any], metadata: object = msgspec.UNSET) -> list[bytes] | None:
-        """The JSON of each object, or of each dict with the same fields."""
+        """Return the JSON of each object, or of each dict with the same fields, or None if the general path is needed.
+
+        `metadata`, if given, becomes the `@metadata` of each.
+        """
         texts: list[bytes] = []
         for start in range(0, len(values), _ROWS_AT_ONCE):
             if (part := self._texts_of(values[start : start + _ROWS_AT_ONCE], metadata)) is None:
@@ -90,7 +96,9 @@ def _has_more(rows: Sequence[dict[str, Any]], fields: Sequence[FieldShape]) -> b
 
 
 def _rows_of(vectors: list[Any], dimensions: int | None) -> list[memoryview]:
-    """The bytes of each vector, which JSON has as Base64. Raises: ValueError."""
+    """Validate vectors as one matrix, and return the bytes of each, which `to_json` writes as Base64. Raises
+    ValueError.
+    """
     import numpy
 
     matrix = numpy.asarray(vectors)

@@ -1,7 +1,11 @@
-"""Queries of a collection by field expressions, which mean what they mean in Python.
+"""Queries of a collection by *field expressions*, such as `P.price < 10`, which mean what they mean in Python.
 
-An expression holds exactly when it holds for the object that `get` returns. `conditions.py` is that rule, and
-`matching.py` applies it for every read and write. An index only saves work: `bounds.py` and `ordering.py` say which
-documents it can rule out, which it can count unread, and how far its order can be trusted. All of that is plain RQL,
-so the rule is the same for every backend. `translation.py` adapts RQL strings to a class.
+The rule is that an expression matches a document exactly when it holds for the object that `get` would return.
+`conditions.py` evaluates expressions on objects, and `matching.py` applies that for every read and write.
+
+An index only saves work. `bounds.py` works out which documents it can rule out, and which it can count without reading
+them. `ordering.py` works out how far its order can be trusted. Both produce plain RQL, so the rule is the same for
+every backend.
+
+`selection.py` is the public interface. `translation.py` is separate from the rest: it adapts RQL strings to a class.
 """

@@ -1,4 +1,13 @@
-"""Counts, sums, means and extremes of the values that objects have, for a selection and for its groups."""
+"""Computes counts, sums, means and extremes in Python, over the objects of a selection or over groups of them.
+
+A `Tally` accumulates the values of one field, and an `Aggregate` picks its result from a tally. `grouped` keeps a tally
+for each group and aggregate.
+
+Most of the code handles lists. If a key of the grouping is a list, or leads through one, a document belongs to one
+group for each item. Keys and aggregates that lead through the same list must then use the same item:
+`group_by(P.lines.sku, sold=Sum(P.lines.quantity))` adds each line's quantity only to the group of that line's sku. A
+*holder* is the object, dict or list in which the next step of a path is looked up.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +25,14 @@ from pynori.api.querying.paths import LISTS, FieldPath, Step, is_size_of, items_
 from pynori.errors import InvalidArgument
 
 _EXACT = Context(prec=limits.DECIMAL_SUM_DIGITS)
-NestedKeys = Mapping[int, Sequence[Step]]  # the steps that remain of each key, by its position
+NestedKeys = Mapping[int, Sequence[Step]]  # The remaining steps of each key's path, by the key's position.
 Combination = dict[int, Any]  # values of keys, by their positions
 
 
 class Tally:
-    """The values of one field so far, without None. The items of a list count one by one."""
+    """The sum, count, minimum and maximum of one field's values so far. None is ignored, and list items count
+    singly.
+    """
 
     def __init__(self, path: FieldPath) -> None:
         kind = next(iter(path.types)) if len(path.types) == 1 else Any
@@ -115,7 +126,9 @@ class _Group:
 def grouped(
     records: Iterable[Any], root: FieldPath, fields: Sequence[Field], aggregates: Mapping[str, Aggregate]
 ) -> list[dict[str, Any]]:
-    """See `Selection.group_by`."""
+    """Group some objects by `fields`, and return a row with the keys and aggregates of each group, sorted by
+    the keys.
+    """
     keys = [path_of(field, root) for field in fields]
     titles = [key.title for key in keys]
     paths = _aggregated_paths(root, titles, aggregates)
@@ -160,7 +173,7 @@ def _is_nested(path: FieldPath) -> bool:
 
 
 def _keys_of(record: Any, keys: Sequence[FieldPath], nested: NestedKeys) -> Iterable[tuple[Any, ...]]:
-    """A document belongs to a group for each distinct item of a list."""
+    """Return the key of each group that an object belongs to. A list gives one group for each distinct item."""
     choices = [_combinations(record, nested)]
     for place, key in enumerate(keys):
         if place not in nested:
@@ -172,7 +185,10 @@ def _keys_of(record: Any, keys: Sequence[FieldPath], nested: NestedKeys) -> Iter
 
 
 def _combinations(holder: Any, keys: NestedKeys) -> list[Combination]:
-    """The values that keys have together. Those that lead through one list take theirs from the same item."""
+    """Return the combinations of values that some keys have in a holder.
+
+    Keys that lead through the same list take their values from the same item. Independent lists are crossed.
+    """
     onward = {steps[0].attribute: steps[0] for steps in keys.values() if steps}
     if onward and isinstance(holder, LISTS):
         sizes = {place: len(holder) for place, steps in keys.items() if steps and is_size_of(holder, steps[0])}
@@ -185,16 +201,20 @@ def _combinations(holder: Any, keys: NestedKeys) -> list[Combination]:
 
 
 def _crossed(choices: Sequence[list[Combination]]) -> list[Combination]:
+    """Return the Cartesian product of some lists of combinations, with the parts of each merged into one."""
     return [{place: value for part in parts for place, value in part.items()} for parts in product(*choices)]
 
 
 def _beyond(step: Step, keys: NestedKeys) -> NestedKeys:
-    """The rest of the keys that begin with a step."""
+    """Return the keys that begin with this step, each without that step."""
     return {place: steps[1:] for place, steps in keys.items() if steps and steps[0].attribute == step.attribute}
 
 
 def _values_in_group(holder: Any, steps: Sequence[Step], keys: NestedKeys, group: tuple[Any, ...]) -> Iterator[Any]:
-    """The values at the end of some steps. Of a list that a key leads through, only the items of a group count."""
+    """Yield the values at the end of some steps that count for one group.
+
+    If a key leads through the same list, only the items that have the group's value for that key count.
+    """
     if not steps:
         yield holder
     elif not isinstance(holder, LISTS):
@@ -210,7 +230,10 @@ def _values_in_group(holder: Any, steps: Sequence[Step], keys: NestedKeys, group
 
 
 def _member(holder: Any, step: Step) -> Any:
-    """A dotted name hides its lists, so keys and aggregates could not be matched by item. Raises: InvalidArgument."""
+    """Return the value one step further. Raises InvalidArgument if the step is a dotted name for a nested field.
+
+    Such a name would hide the lists on its way, so keys and aggregates could not be matched by item.
+    """
     first, dot, _ = step.name.partition(".")
     is_nested = dot and isinstance(holder, dict) and isinstance(holder.get(first.removesuffix("[]")), dict | list)
     if is_nested and step.name not in holder:

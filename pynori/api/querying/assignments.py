@@ -1,6 +1,11 @@
-"""The new values of an update that are computed from the object, or belong to nested fields or to a session.
+"""Applies the new values of an update to an object, and works out the JSON to store for it.
 
-An assigned field is replaced as a whole. What is copied from another field or stays in a list keeps its stored text.
+This is the general path of `update(field=value)`. It is used for values that are computed from the object, for nested
+fields, and in sessions. Constants for top-level fields otherwise take the simpler `Model.with_fields`.
+
+An assigned field is replaced as a whole, so unknown properties inside its old value are lost. But a value that is
+copied from another field, and an item that stays in its list, keep their stored JSON. For that, each computed value
+reports its *source* in the stored document (`mapping/origins.py`).
 """
 
 from __future__ import annotations
@@ -27,7 +32,7 @@ from pynori.api.querying.paths import LISTS, FieldPath, Step, items_of, key_in, 
 from pynori.api.values import to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
 
-# Those of MongoDB, which a program must not store as fields by mistake.
+# MongoDB's update operators. They are refused, so that a program does not store them as fields by mistake.
 _OPERATORS = frozenset(
     [
         "$set",
@@ -50,7 +55,11 @@ _OPERATORS = frozenset(
 
 
 class _Placed(NamedTuple):
-    """A new value in an object. names: the path to it in the document."""
+    """A new value that has been set in an object.
+
+    `names` is its path in the document. `is_given` says that the caller gave it as a constant, rather than as an
+    expression.
+    """
 
     names: list[str]
     value: Any
@@ -59,14 +68,19 @@ class _Placed(NamedTuple):
 
 
 class Assignments:
-    """Sets fields in an object. All new values are computed from the object as it was. Raises: InvalidArgument."""
+    """The new values of one update, by field. All of them are computed from the object as it was before the update.
+
+    The constructor raises InvalidArgument for a field that cannot be set.
+    """
 
     def __init__(self, root: FieldPath, fields: Mapping[Any, Any]) -> None:
         self._values = [(name, _target(root, name), value_under(root, value)) for name, value in fields.items()]
         _refuse_overwritten([path for _, path, _ in self._values])
 
     def apply(self, model: Model[Any], stored: Members, record: Any, id: str) -> Members:
-        """Change an object that has these stored properties, and return those to store for it."""
+        """Set the fields in `record`, which was read from the properties `stored`. Return the properties to store for
+        it.
+        """
         baseline = Baseline(stored, model.dump(record))
         placed = self._assign(record, Origin.of_document(stored, baseline.before, type(record)))
         after = model.dump(record)
@@ -75,12 +89,15 @@ class Assignments:
         def checked(values: list[_Placed]) -> Members:
             members = _with_values(merged, after, values)
             if any(isinstance(new.source, Origin) and new.names[1:] for new in values):
-                model.reread(members, id)  # if it fails, the copy gives way, and not the whole field around it
+                # If this raises, only the copy loses its stored text below, and not the whole field around it.
+                model.reread(members, id)
             return model.checked(baseline, members, after, record, id)
 
         try:
             members = checked(placed)
-        except DocumentDoesNotFit:  # a field of another type may not read a stored text as the value that was copied
+        except DocumentDoesNotFit:
+            # The target field may have another type, and may not read the copied text as the same value. So start
+            # without any copied text, and add back each copy that works.
             copies, placed = placed, [new._replace(source=None) for new in placed]
             members = checked(placed)
             for index, new in enumerate(copies):
@@ -88,7 +105,8 @@ class Assignments:
                     members = checked([*placed[:index], new, *placed[index + 1 :]])
                     placed[index] = new
         if model.shapes and any(new.is_given and isinstance(new.value, (dict, str, *LISTS)) for new in placed):
-            # What stands for a value of another type is stored as the class makes it.
+            # A constant may stand for a value of another type, as a dict does for an object. Store it as the class
+            # writes it.
             members = _with_values(members, model.reread(members, id), [new for new in placed if new.is_given])
         return members
 
@@ -99,7 +117,8 @@ class Assignments:
         ]
         placed = []
         for (name, path, given), (value, source) in zip(self._values, values, strict=True):
-            if isinstance(record, dict) and isinstance(name, str) and name in record:  # as tables have them, with a dot
+            # An existing key, even with a dot as in a table's column.
+            if isinstance(record, dict) and isinstance(name, str) and name in record:
                 record[name], names = value, [name]
             else:
                 names = _assign(record, path.steps, value, path)
@@ -108,7 +127,7 @@ class Assignments:
 
 
 def _refuse_overwritten(targets: Sequence[FieldPath]) -> None:
-    """A nested field must not come before the field that holds it, whose new value would replace it."""
+    """Raise InvalidArgument if an update sets a nested field and then replaces the field that contains it."""
     nested = [(position, path) for position, path in enumerate(targets) if path.steps[1:]]
     for position, inner in nested:
         for outer in targets[position + 1 :]:
@@ -117,7 +136,10 @@ def _refuse_overwritten(targets: Sequence[FieldPath]) -> None:
 
 
 def _refuse_two_places(record: Any, key: str) -> None:
-    """A dotted key that a dict lacks is read from the nested field, so it must not be written beside that."""
+    """Raise InvalidArgument for a new dotted key, such as "a.b", in a dict that has a nested dict "a".
+
+    Reads take that name for the nested field, so a new key of that name would be ambiguous.
+    """
     first, dot, _ = key.partition(".")
     if dot and isinstance(record, dict) and key not in record and isinstance(record.get(first), dict):
         raise InvalidArgument(
@@ -126,7 +148,7 @@ def _refuse_two_places(record: Any, key: str) -> None:
 
 
 def _with_values(members: Members, after: Members, placed: list[_Placed]) -> Members:
-    """Properties in which each assigned one is replaced as a whole. after: the text of the changed object."""
+    """Return the properties with each assigned field replaced as a whole. `after` is the dump of the changed object."""
     for new in placed:
         text = _text_at(after, new.names)
         if text is not None:
@@ -135,7 +157,7 @@ def _with_values(members: Members, after: Members, placed: list[_Placed]) -> Mem
 
 
 def _text_at(members: Members, names: Sequence[str]) -> msgspec.Raw | None:
-    """None if a serializer has given the value another place."""
+    """Return the JSON at a path, or None if it is not there because a serializer has moved the value."""
     text: msgspec.Raw | None = members.get(names[0])
     if text is None or not names[1:]:
         return text
@@ -152,7 +174,7 @@ def _with_text(members: Members, names: Sequence[str], text: msgspec.Raw) -> Mem
 
 
 def _carried(source: Source, text: msgspec.Raw, is_set: bool = False) -> msgspec.Raw:
-    """The text of a value, with the stored text of what was copied into it."""
+    """Return the JSON `text` of a new value, merged with the stored JSON of whatever was copied into it."""
     if isinstance(source, Origin):
         is_carried = is_object(source.stored) or is_list(source.stored) or source.is_read_as_stored
         return merged_text(source, text) if is_carried else text
@@ -179,9 +201,10 @@ def _item_ids(path: FieldPath, record: Any) -> set[int]:
 
 
 def _unshared(value: Any, own_ids: set[int]) -> Any:
-    """A value with its own lists, sets and dicts, for the objects of a session are changed further.
+    """Return a copy of a value that shares no lists, sets, dicts or objects, since a session's objects may be changed
+    later.
 
-    own_ids: of the items that the field holds already. Each stays the same object, once.
+    `own_ids` has the `id()` of the items that the field already holds. Each of those is kept as the same object, once.
     """
     if id(value) in own_ids:
         own_ids.remove(id(value))
@@ -194,6 +217,9 @@ def _unshared(value: Any, own_ids: set[int]) -> Any:
 
 
 def _target(root: FieldPath, name: object) -> FieldPath:
+    """Return the path for a key of an update, which is a field or its name. Raises InvalidArgument if it cannot
+    be set.
+    """
     if isinstance(name, Field):
         path = path_of(name, root)
     elif not isinstance(name, str):
@@ -215,7 +241,10 @@ def _target(root: FieldPath, name: object) -> FieldPath:
 
 
 def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> list[str]:
-    """Returns the path in the document. A nested object is replaced by a copy, for it may be a shared default."""
+    """Set the value at the end of some steps, and return its path in the document.
+
+    A nested object is replaced by a changed copy, because it may be a default that other objects share.
+    """
     _refuse_two_places(holder, steps[0].name)
     names = [stored_name(holder, steps[0])]
     name = key_in(holder, steps[0]) if isinstance(holder, dict) else steps[0].attribute
@@ -237,11 +266,13 @@ def _assign(holder: Any, steps: Sequence[Step], value: Any, path: FieldPath) -> 
 
 
 def _as_declared(shape: Shape, field: FieldShape, value: Any) -> Any:
-    """A value in which the dicts that stand for objects have become those."""
+    """Return a value in which the dicts that stand for objects have been converted to those objects, if that loses
+    nothing.
+    """
     has_dicts = any(isinstance(item, dict) for item in items_of([value]))
     if field.is_custom or not has_dicts or not any(map(shape_of, types_within(field.kind))):
         return value
-    with suppress(*codec.MISFITS):  # the class itself judges that
+    with suppress(*codec.MISFITS):  # Whether the value fits is left to the class.
         read = field_loader(field)(codec.field_text(shape, field, value))
         if loss_of(value, read, field.kind, True) is None:
             return read

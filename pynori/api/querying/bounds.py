@@ -1,12 +1,19 @@
-"""What an index can tell about a condition: two conditions in RQL that enclose the documents for which it holds.
+"""Translates a field expression into two RQL conditions, between which its true matches lie.
 
-Every match is in the upper bound, and everything in the lower bound is a match. Only the objects tell about the rest.
-An index differs from Python in ways that the bounds allow for:
+A field expression means what it means in Python (`conditions.py`), and an index cannot always evaluate that exactly. So
+`bounds_of` returns an *upper bound*, which every match satisfies, and a *lower bound*, which only matches satisfy. The
+upper bound selects the candidates to read. Documents in the lower bound can be counted without being read. For those in
+between, only their objects can tell.
+
+ALWAYS is always a valid upper bound, and NEVER a valid lower one. If both bounds are the same object, the index is
+exact. Most private functions return a pair (upper, lower).
+
+An index differs from Python in these ways, which the bounds allow for:
 
 - It does not tell a list from its items, nor an object from its JSON text.
-- It keeps numbers as doubles, strings up to 512 bytes, and a string that looks like a time as that time.
+- It keeps numbers as doubles, only the first 512 bytes of a string, and a string that looks like a time as that time.
 - A string in a condition also finds the number or the boolean that it spells, and a number finds a duration.
-- It knows neither defaults and aliases, nor the other forms from which a class reads a value.
+- It knows nothing of a class's defaults and aliases, nor of the other forms from which the class reads a value.
 """
 
 from __future__ import annotations
@@ -55,13 +62,15 @@ _LOOKS_LIKE_OTHER = re.compile(r"(?is)-?\d[\d.e+-]*|true|false|[{\[].*").fullmat
 class Bounds(NamedTuple):
     upper: Clause
     lower: Clause
-    is_reliable: bool = True  # False: code of the class may overrule the lower bound, so it must not be counted unread
+    # False if code of the class may overrule the lower bound. Its documents must then be read before they are counted.
+    is_reliable: bool = True
 
 
 UNKNOWN = Bounds(ALWAYS, NEVER)
 
 
 def bounds_of(condition: Condition) -> Bounds:
+    """Return the bounds of a condition. A negation swaps the bounds of its operand, and negates them."""
     if isinstance(condition, FieldTest):
         return _of_test(condition)
     if isinstance(condition, Rql):
@@ -83,7 +92,7 @@ def bounds_of(condition: Condition) -> Bounds:
 
 
 def _within_limits(upper: Clause, lower: Clause, is_reliable: bool) -> Bounds:
-    """A bound that RQL cannot hold is given up."""
+    """Return the bounds, with ALWAYS or NEVER in place of one that is too long or too deeply nested for RQL."""
     if upper.depth > _DEPTH_MAX or len(upper.text) + 4 * len(upper.values) > _TEXT_SIZE_MAX:
         upper = ALWAYS
     if lower.depth > _DEPTH_MAX or len(lower.text) + 4 * len(lower.values) > _TEXT_SIZE_MAX:
@@ -92,7 +101,7 @@ def _within_limits(upper: Clause, lower: Clause, is_reliable: bool) -> Bounds:
 
 
 def _merged(alternatives: Sequence[Condition]) -> list[Condition]:
-    """The same alternatives, with one test for all values of a field."""
+    """Return equivalent alternatives in which all equality tests of one field are combined into one test."""
     others: list[Condition] = []
     tests: dict[str, list[Among]] = {}
     for condition in alternatives:
@@ -106,7 +115,11 @@ def _merged(alternatives: Sequence[Condition]) -> list[Condition]:
 
 
 def _upper_for_one_item(condition: Condition) -> Clause:
-    """An index has the values of all items together, so it cannot tell that one item lacks a value."""
+    """Return the upper bound for a condition that one item of a list has to fulfil.
+
+    An index has the values of all items together. It cannot tell that one item lacks a value, so a negation rules
+    nothing out.
+    """
     if isinstance(condition, AllOf | AnyOf):
         uppers = map(_upper_for_one_item, condition.operands)
         return all_of(*uppers) if isinstance(condition, AllOf) else any_of(*uppers)
@@ -117,6 +130,7 @@ def _upper_for_one_item(condition: Condition) -> Clause:
 
 
 def _of_test(test: FieldTest) -> Bounds:
+    """Return the bounds for a test of one field: those of its stored values, adjusted for defaults and aliases."""
     path = test.path
     if path.is_id:
         return _of_id(test)
@@ -147,7 +161,10 @@ def _of_id(test: FieldTest) -> Bounds:
 
 
 def _with_missing(test: FieldTest, upper: Clause, lower: Clause) -> tuple[Clause, Clause]:
-    """The bounds with the documents that lack the field."""
+    """Adjust the bounds of a test for the documents that lack the field, whose objects have a default instead.
+
+    Each of `verdicts` says whether the test holds for one possible default, or is None if that is unknown.
+    """
     path = test.path
     verdicts: set[bool | None] = set()
     for values in path.fallbacks:
@@ -170,6 +187,7 @@ def _with_missing(test: FieldTest, upper: Clause, lower: Clause) -> tuple[Clause
 
 
 def _of_stored_values(test: FieldTest) -> tuple[Clause, Clause]:
+    """Return the bounds of a test for the documents that have the field under its own name."""
     path = test.path
     if isinstance(test, Among):
         upper, lower = _of_equality(path, test.operands)
@@ -215,7 +233,11 @@ def _of_none(path: FieldPath) -> tuple[Clause, Clause]:
 
 
 def _of_other_values(path: FieldPath, operands: Sequence[Any]) -> tuple[Clause, Clause]:
-    """Equal values are taken to be stored alike, unless the class has its own way or the type several spellings."""
+    """Return the bounds for equality with values of a type that the index does not know.
+
+    Equal values are assumed to be stored alike, unless the class has its own serializer or the type has several
+    spellings.
+    """
     if all(operand is None for operand in operands):
         return Clause(f"{path.text} = null"), _of_none(path)[1]
     if not path.has_one_spelling:
@@ -236,46 +258,52 @@ def _equal_to(path: FieldPath, values: Sequence[Any], is_exact: bool = False) ->
 
 
 def _is_utf8(*texts: str) -> bool:
-    """False for a lone surrogate, which no document has and no request can hold."""
+    """Return False if a string has a lone surrogate, which no document contains and no request can carry."""
     return all(text.isascii() or not re.search("[\ud800-\udfff]", text) for text in texts)
 
 
-# ---------------------------------------------------------------- documents whose stored form misleads
+# ---------------------------------------------------------------- clauses for documents that an index misjudges
 
 
 def missing(path: FieldPath) -> Clause:
+    """Match the documents in which the index has no value for the field."""
     return Clause(f"(true and not exists({path.text}))", (), 3)
 
 
 def under_other_names(path: FieldPath) -> Clause:
-    """`Count` finds an empty list too."""
+    """Match the documents that have the field under one of its aliases. The test of `Count` also finds an empty
+    list.
+    """
     names = map(escaped, path.other_names)
     return any_of(*(Clause(f"(exists({name}) or exists({name}.Count))") for name in names))
 
 
 def containers(path: FieldPath) -> Clause:
-    """Lists and objects that are not empty."""
+    """Match the documents in which the field is a list or an object that is not empty."""
     return Clause(f"exists({name_of_items(path.text)})")
 
 
 def empty_containers(path: FieldPath) -> Clause:
-    """Lists and objects without an item."""
+    """Match the documents in which the field is an empty list or an empty object."""
     return Clause(f"({path.text}.Count = 0 and exact({path.text} != ''))")
 
 
 def _has_length(path: FieldPath) -> Clause:
-    """Strings, lists and objects."""
+    """Match the documents in which the field is a string, a list or an object."""
     return Clause(f"exists({path.text}.Count)")
 
 
 def booleans(path: FieldPath) -> Clause:
+    """Match the documents in which the field is true or false."""
     return Clause(f"{path.text} >= false")
 
 
 def timestamps(path: FieldPath, first: str = "0001-01-01", last: str = _LAST_TIMESTAMP) -> Clause:
-    """In a field without timestamps, the index takes their range for one of strings, which have no `Year`.
+    """Match the documents in which the field is a string that the index holds as a timestamp, from `first` to `last`.
 
-    Nor has a timestamp with a lower-case t or z, which is told by its century and its length instead.
+    If the field has no timestamps at all, the index takes the range for one of plain strings. The test of `Year`
+    excludes those. But a timestamp with a lower-case t or z has no `Year` either, so it is recognized by its century
+    and its length.
     """
     values = name_of_items(path.text) if path.is_list else path.text
     alike = f"exact({path.text} between '1900-01-01' and '2100-01-01') and {values}.Length between 19 and 31"
@@ -285,7 +313,10 @@ def timestamps(path: FieldPath, first: str = "0001-01-01", last: str = _LAST_TIM
 
 
 def durations(path: FieldPath) -> Clause:
-    """Taken for strings, the ends of each range are in the wrong order, so the index finds nothing else."""
+    """Match the documents in which the field is a string that the index holds as a duration.
+
+    Compared as plain strings, the ends of each range are in the wrong order, so the ranges find nothing else.
+    """
     ranges = (
         ("-10675199.02:48:05", "-00:00:00"),
         ("00:00:00", "00999999.00:00:00"),
@@ -295,7 +326,9 @@ def durations(path: FieldPath) -> Clause:
 
 
 def other_forms(path: FieldPath) -> Clause:
-    """The documents with a value that the class reads, but which the index holds as a value of another kind."""
+    """Match the documents whose value the class accepts, but the index holds as another type, such as "5" for
+    an int.
+    """
     form = path.form
     if form is Form.TEXT and path.reading is Reading.PLAIN:
         return NEVER
@@ -316,6 +349,7 @@ def _strings(path: FieldPath) -> Clause:
 
 
 def _not_timestamps(path: FieldPath) -> Clause:
+    """Match the documents whose value in a field of times is not held as a timestamp by the index."""
     if path.is_list or path.is_fanned_out:
         return _numbers(path)  # `_of_time_range` finds their strings
     no_year = f"(exists({path.text}) and not exists({path.text}.Year) and {path.text} != null)"
@@ -391,11 +425,12 @@ def _of_text_range(test: Range, low: str | None, high: str | None) -> tuple[Clau
 
 
 def _text_before(text: str) -> str:
-    """A bound for the index that is not above a string."""
+    """Return a string that is not above `text`, and that the index compares as a plain string."""
     return text[:7] if _LOOKS_LIKE_TIME(text) else text[:EXACT_TEXT_LENGTH]
 
 
 def _text_after(text: str) -> str | None:
+    """Return a string above `text` that the index compares as a plain string, or None if there is none."""
     if len(text) <= EXACT_TEXT_LENGTH:
         return text + "~"
     prefix = text[:EXACT_TEXT_LENGTH]
@@ -403,7 +438,7 @@ def _text_after(text: str) -> str | None:
 
 
 def _times_near(path: FieldPath, low: str | None, high: str | None) -> Clause:
-    """The strings that the index holds as times, and whose spelling may be between two strings."""
+    """Match the strings that the index holds as times, and whose spelling may be between `low` and `high`."""
     if (low is not None and low >= ":") or (high is not None and high < "-"):
         return NEVER
     first = _shifted(_day_of(low, "-01-01"), -_ZONE_MARGIN) or "0001-01-01"
@@ -412,7 +447,7 @@ def _times_near(path: FieldPath, low: str | None, high: str | None) -> Clause:
 
 
 def _day_of(text: str | None, rest_of_year: str) -> datetime | None:
-    """The day with which a string begins, or else a day of its year."""
+    """Return the day with which a string begins, or else the day `rest_of_year` of its year, or None."""
     for day in (text[:10], text[:4] + rest_of_year) if text else ():
         try:
             return datetime.fromisoformat(day).replace(tzinfo=UTC) if _LOOKS_LIKE_TIME(day) else None
@@ -442,7 +477,7 @@ def _of_range(test: Range) -> tuple[Clause, Clause]:
 
 
 def _between(path: FieldPath, low: Any, high: Any, includes_ends: bool = True) -> Clause:
-    """None is an open end."""
+    """Match the values from `low` to `high`. None is an open end. A range with two ends always includes them."""
     if low is not None and high is not None:
         return Clause(f"{path.text} between {{}} and {{}}", (low, high))
     if low is None and high is None:
@@ -452,7 +487,10 @@ def _between(path: FieldPath, low: Any, high: Any, includes_ends: bool = True) -
 
 
 def _decimal_strings(path: FieldPath) -> Clause:
-    """Every library reads a Decimal from a string. For pydantic, the caller adds all other forms."""
+    """Match a Decimal that is stored as a string, which every library reads.
+
+    For a field of pydantic this is NEVER, because `_of_stored_values` adds all other forms anyway.
+    """
     return NEVER if path.is_lax else other_forms(path)
 
 
@@ -466,7 +504,7 @@ def _is_exact(path: FieldPath, number: Any) -> bool:
 
 
 def _double(number: Any, steps: int = 0) -> float:
-    """The nearest finite double, or one that is some steps above or below it."""
+    """Return the finite double that is nearest to a number, or the one that is `steps` doubles above or below it."""
     double = float(Decimal(number))
     for _ in range(abs(steps)):
         double = math.nextafter(double, math.copysign(math.inf, steps))
@@ -512,7 +550,7 @@ def _of_numbers(path: FieldPath, numbers: Sequence[Any]) -> tuple[Clause, Clause
 
 
 def _shifted(moment: datetime | None, by: timedelta) -> str | None:
-    """A timestamp for the index. None: there is none, or it is beyond the years 1 to 9999."""
+    """Return a time, moved by `by`, as a UTC string. Return None if `moment` is None or the result is out of range."""
     try:
         return None if moment is None else (moment.astimezone(UTC) + by).isoformat()
     except OverflowError:
@@ -522,7 +560,11 @@ def _shifted(moment: datetime | None, by: timedelta) -> str | None:
 def _of_time_range(
     path: FieldPath, low: datetime | None, high: datetime | None, includes_ends: bool
 ) -> tuple[Clause, Clause]:
-    """The index has tenths of microseconds, and pydantic reads a date from a midnight in any zone."""
+    """Return the bounds for a range of times. The upper bound is widened by a margin, and the lower one narrowed.
+
+    The margin is needed because the index keeps tenths of microseconds, which Python drops, and because pydantic reads
+    a date from a midnight in any time zone.
+    """
     if path.stored_types != {date}:
         margin = timedelta(microseconds=1)
     else:
@@ -559,7 +601,7 @@ def _of_uuids(path: FieldPath, uuids: Sequence[UUID]) -> tuple[Clause, Clause]:
 
 
 def other_uuids(path: FieldPath) -> Clause:
-    """Those that are not spelt in the usual 36 characters."""
+    """Match the UUIDs that are not spelt with the usual 36 characters."""
     return Clause(f"({path.text}.Length < 36 or {path.text}.Length > 36)")
 
 

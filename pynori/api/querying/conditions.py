@@ -1,7 +1,13 @@
-"""Conditions as trees, and the one rule of what they mean: `holds` tests an object with Python's own operators.
+"""The tree of a field expression, and its evaluation on an object.
 
-Where Python would raise, a comparison is false, with two exceptions: dates and times of different kinds are ordered as
-timestamps, in UTC unless they have a zone, and the members of an enumeration are ordered by their values.
+The operators of `Field` (`fields.py`) build the leaves, which are subclasses of `FieldTest`, and `&`, `|` and `~`
+combine them. `_holds` defines what a condition means: it tests an object, the `record`, with Python's own operators.
+The only exception is a leaf of the class `Rql`, which the database has to evaluate. The caller passes those that hold
+as `confirmed`.
+
+Where Python would raise an exception, a comparison is false, except in two cases. Dates and datetimes of different
+kinds are ordered as timestamps, in UTC unless they have a time zone. The members of an enumeration are ordered by their
+values.
 """
 
 from __future__ import annotations
@@ -52,13 +58,14 @@ class Condition:
 
     @abstractmethod
     def _under(self, root: FieldPath) -> Condition:
-        """The condition for the documents of a collection, which may be another one than it was written for."""
+        """Return this condition for the documents at `root`, whose collection may not be the one it was written for."""
 
     def _rql_parts(self) -> Sequence[Rql]:
+        """Return the parts of the condition that only the database can evaluate."""
         return ()
 
     def _reads_items_of(self, path: FieldPath) -> bool:
-        """Whether it needs nothing but an item of a list."""
+        """Return whether the condition reads nothing but one item of the list at `path`."""
         return False
 
 
@@ -115,7 +122,7 @@ class Not(Condition):
 
 
 class _Chain(Condition):
-    """A chain of one operator is flat, however it was built."""
+    """The base of `AllOf` and `AnyOf`. `of` flattens nested chains of the same operator."""
 
     __slots__ = ("operands",)
     sign = ""
@@ -293,6 +300,8 @@ class Range(FieldTest):
 
 
 class OpenRange(Range):
+    """A `Range` that excludes its ends, for `<` and `>`."""
+
     __slots__ = ()
     includes_ends = False
 
@@ -339,13 +348,15 @@ class EqualsIgnoringCase(TextTest):
 
 
 def without_rql(condition: Condition) -> Condition:
-    """Those of the required parts of a condition that an object can be tested for without the database."""
+    """Return the conjunction of those required parts of a condition that can be tested without the database."""
     required = condition.operands if isinstance(condition, AllOf) else [condition]
     return AllOf([part for part in required if not part._rql_parts()])
 
 
 def comparable(value: Any) -> Any:
-    """A date or a time as a timestamp, a member of an enumeration as its value, and anything else as it is."""
+    """Return a date or a datetime as an aware datetime, an enumeration's member as its value, and anything else as it
+    is.
+    """
     if isinstance(value, datetime):
         return value if value.tzinfo else value.replace(tzinfo=UTC)
     if isinstance(value, date):

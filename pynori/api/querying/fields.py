@@ -1,4 +1,9 @@
-"""Field expressions such as `P.price < 10`. Names and values are checked against the class when they are written."""
+"""`Fields` and `Field`, from which a program builds field expressions such as `P.price < 10`.
+
+A `Field` wraps a `FieldPath` (`paths.py`). Its attributes lead to nested fields, its comparison operators return
+conditions (`conditions.py`), and its arithmetic operators return new values for an update (`computed.py`). Names and
+values are checked against the collection's class at once, when the expression is built, and not when the query runs.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +68,10 @@ class Fields:
 
 
 class _MethodOrField:
-    """A method of `Field` whose name also reaches a nested field: `P.rule.any == True`."""
+    """A descriptor for a method of `Field` whose name may also be that of a nested field, as in `P.rule.any == True`.
+
+    If there can be such a field, the attribute is a `_CallableField`, which serves as both.
+    """
 
     def __init__(self, method: Callable[..., Any]) -> None:
         self._method = method
@@ -217,7 +225,10 @@ class Field(Fields, Computed):
     # ---- operands
 
     def _refuse_order(self) -> None:
-        """Whatever takes only the path of a field calls this, so that no sign and no `ignoring_case` is dropped."""
+        """Raise InvalidArgument if this field has a minus sign or `ignoring_case()`.
+
+        Every method that uses only the field's path calls this, so that neither is silently dropped.
+        """
         title = self._path.title
         if self._ignores_case:
             raise InvalidArgument(
@@ -246,7 +257,7 @@ class Field(Fields, Computed):
         return str.__str__(value)
 
     def _end(self, value: object) -> Any:
-        """One end of a range."""
+        """Validate and convert a value that is one end of a range."""
         self._refuse_order()
         if value is None:
             raise InvalidArgument(f"'{self._path.title}' has no order with None. Use == or !=.")
@@ -271,7 +282,7 @@ class Field(Fields, Computed):
 
 
 class _CallableField(Field):
-    """A nested field, and when it is called the method of its parent that has the same name."""
+    """A nested field that can also be called, and then acts as its parent's method of the same name."""
 
     def __init__(self, path: FieldPath, method: Callable[..., Any]) -> None:
         super().__init__(path)
@@ -282,7 +293,7 @@ class _CallableField(Field):
 
 
 class _Removal(Computed):
-    """A list without the items that `contains` would find."""
+    """The value of `Field.removing`: the list without the items that `contains` would find."""
 
     def __init__(self, field: Field, test: Among) -> None:
         self._field = field
@@ -317,6 +328,7 @@ def _items(held: Any) -> Iterable[Any]:
 
 
 def _like(held: Any, items: list[Any]) -> Any:
+    """Return the items in a container of the same type as `held`, or as a list if that is None."""
     return items if held is None else type(held)(items)
 
 
@@ -327,6 +339,6 @@ def as_field(field: object) -> Field:
 
 
 def path_of(field: object, root: FieldPath) -> FieldPath:
-    """The path of a field in the documents of a collection. Raises: InvalidArgument."""
+    """Return the path of a field in the documents at `root`. Raises InvalidArgument."""
     as_field(field)._refuse_order()
     return as_field(field)._path.under(root)

@@ -1,7 +1,8 @@
-"""The related documents of a selection.
+"""Loads the related documents that `Selection.include` asks for.
 
-The database follows the ids that are stored. The objects may have others: defaults, and short keys. Those are loaded
-afterwards, so that each id has either its document or the knowledge that there is none.
+The query already includes the documents whose ids are stored in the named fields. But an object may refer to further
+ids: the default of a missing field, or a short key that needs its collection's prefix. Those are loaded with a second
+request. In the end, every id has either its document or a null, which says that there is none.
 """
 
 from __future__ import annotations
@@ -25,9 +26,10 @@ _MISSING = msgspec.Raw(b"null")
 
 class Include(NamedTuple):
     path: FieldPath
-    prefix: str  # for short keys; "": it is not known
+    prefix: str  # The prefix that completes a short key, or "" if it is not known.
 
     def ids_in(self, record: Any) -> Iterator[str]:
+        """Yield the ids that an object refers to. A short key gives both of the ids that it may name."""
         for key in items_of(self.path.values_of(record)):
             if isinstance(key, str | int | UUID) and 0 < len(str(key).encode()) <= limits.ID_SIZE_BYTES_MAX:
                 yield str(key)
@@ -38,7 +40,7 @@ class Include(NamedTuple):
 def included_for(
     matching: Matching[Any], rows: Iterable[Row[Any]], includes: Sequence[Include]
 ) -> dict[str, msgspec.Raw]:
-    """By id, the documents that some rows refer to. One that does not exist is null."""
+    """Return the JSON of the documents that some rows refer to, by id. It is null for one that does not exist."""
     documents = matching.documents
     wanted = {folded(id): id for row in rows for include in includes for id in include.ids_in(row.record)}
     texts = {folded(id): text for id, text in matching.included.items()}
@@ -49,6 +51,7 @@ def included_for(
 
 
 def without_expired(documents: Documents[Any], included: Mapping[str, msgspec.Raw]) -> dict[str, msgspec.Raw]:
+    """Return the included documents with null in place of those that have expired."""
     return {
         id: _MISSING if (stored := received(text)) is None or documents.has_expired(stored) else text
         for id, text in included.items()

@@ -1,8 +1,13 @@
-"""The `total` of a page when counting has to read every match, which is worth doing only for a program that uses it.
+"""Computes `Results.total` lazily, when counting would have to read every match.
 
-An attribute cannot be awaited, so the asyncio form counts ahead, in its thread. It stops doing so for a kind of query
-whose total has never been read. If that guess turns out wrong, one access blocks, and later ones are counted ahead.
-A database that is closed first counts for the pages that the program still holds, within a budget.
+That is worth doing only if the program uses the total, so the blocking API counts at the first access.
+
+The asyncio API cannot, because an attribute cannot be awaited. It counts ahead, in the query's thread. It stops doing
+so for a kind of query whose total has never been read. If that guess turns out wrong, one access blocks the event loop,
+and later queries are counted ahead again.
+
+When a database is closed, it first *settles* the counts of the results that the program still holds, within a budget. A
+total that is not settled is reported as the number of candidates, with a warning.
 """
 
 from __future__ import annotations
@@ -20,7 +25,9 @@ _is_total_read: LruCache[tuple[Any, str, str], bool] = LruCache(NAMES_CACHED)  #
 
 
 class LateCount:
-    """Calling it returns the number of matches."""
+    """The total of one query. Calling it returns the number of matches. `candidates` is the index's upper bound
+    for it.
+    """
 
     def __init__(self, matching: Matching[Any], candidates: int) -> None:
         self._matching = matching
@@ -31,13 +38,16 @@ class LateCount:
         matching.documents.database.late_counts.add(self)
 
     def count_ahead(self) -> None:
+        """Count now, unless this kind of query has run before without its total being read."""
         if (is_read := _is_total_read.get(self._kind)) is None:
             _is_total_read.put(self._kind, False)
         if is_read is not False:
             self._total = self._matching.count()
 
     def settle(self, candidates_max: int) -> int:
-        """Count, if that is still possible and cheap enough. Return how much of that budget it has spent."""
+        """Count before the database closes, if there are at most `candidates_max` candidates. Return the budget
+        spent.
+        """
         if self._total is not None:
             return 0
         self._is_given_up = True

@@ -1,8 +1,11 @@
-"""Keeps a write by condition from the documents that match only because Python and RQL disagree about them.
+"""Refuses an update or a delete by condition if a document matches only because Python and RQL disagree about it.
 
-`P.tags != "keep"` holds for `["keep"]`, as in Python. In RQL, and for programs written for version 0.2.0, it spares
-that document. Likewise `~P.tags.contains("keep")` holds for `"keep"`, and `P.options.Count != 1` for `{"a": 5}`.
-A write cannot know which is meant and cannot be undone, so it is refused.
+For example, `P.tags != "keep"` holds for `["keep"]`, as in Python. In RQL, and in programs written for version 0.2.0,
+it does not. Likewise, `~P.tags.contains("keep")` holds for the string `"keep"`, and `P.options.Count != 1` holds for
+`{"a": 5}`, where RQL takes `Count` for the size.
+
+We cannot know which meaning the program intends, and a write cannot be undone. So before the write, a query looks for a
+document on which the two meanings differ, and the write is refused if there is one.
 """
 
 from __future__ import annotations
@@ -30,7 +33,11 @@ from pynori.errors import InvalidArgument
 
 
 def unambiguous(documents: Documents[Any], condition: Condition, options: Options) -> Condition:
-    """The condition for a write, which no document with two meanings matches. Raises: InvalidArgument if one exists."""
+    """Return the condition to use for a write, narrowed to the documents that match under both meanings.
+
+    Raises InvalidArgument if some document now matches under only Python's. The narrowing covers one that is written
+    later.
+    """
     _refuse_sizes(documents, condition, options)
     item_tests: list[AnyItem | Among] = []
     by_items = _by_items(condition, False, item_tests)
@@ -54,6 +61,7 @@ def unambiguous(documents: Documents[Any], condition: Condition, options: Option
 
 
 def _refuse_sizes(documents: Documents[Any], condition: Condition, options: Options) -> None:
+    """Raise InvalidArgument if a match depends on whether a name such as `Count` is a missing key or a size."""
     if not (tests := list(_tests_of_sizes(condition, False))):
         return
     for row in Matching(documents, condition, options, is_for_write=True).stream():
@@ -67,7 +75,7 @@ def _refuse_sizes(documents: Documents[Any], condition: Condition, options: Opti
 
 
 def _tests_of_sizes(condition: Condition, is_negated: bool) -> Iterator[FieldTest]:
-    """The negated tests of keys that are named like a size. A test for None is about the key."""
+    """Yield the negated tests of keys that are named like a size. A test that accepts None clearly means the key."""
     if isinstance(condition, Not):
         yield from _tests_of_sizes(condition.operand, not is_negated)
     elif isinstance(condition, AllOf | AnyOf):
@@ -78,7 +86,10 @@ def _tests_of_sizes(condition: Condition, is_negated: bool) -> Iterator[FieldTes
 
 
 def _by_items(condition: Condition, is_negated: bool, item_tests: list[AnyItem | Among]) -> Condition:
-    """The same condition, in which a negated comparison also looks at the items of a list. It notes those tests."""
+    """Return the condition as RQL would read it, where a negated comparison also looks at the items of a list.
+
+    The tests that this adds are appended to `item_tests`.
+    """
     if isinstance(condition, Not):
         return Not(_by_items(condition.operand, not is_negated, item_tests))
     if isinstance(condition, AllOf | AnyOf):

@@ -1,9 +1,14 @@
 """Finds the documents for which a condition holds. Every read and every write by condition goes through `Matching`.
 
-The index supplies candidates, and the condition is tested on their objects. Three kinds of documents have no object:
+It works in two steps. A query with the condition's upper bound (`bounds.py`) gets the *candidates* from an index. Each
+candidate is then read as an object, and the condition is tested on that in Python. Those that pass are the *matches*.
+Parts of the condition that are RQL cannot be tested in Python, so the index *confirms* them.
 
-- One that has expired, or is marked as being of another class than the collection's, never matches.
-- One that does not fit the class is judged by its stored values, so that it can be found, repaired and deleted.
+Three kinds of documents have no object to test:
+
+- A document that has expired never matches.
+- Neither does one that is marked as an object of another class, which this class cannot read.
+- A document that does not fit the class is judged by its stored values, so that it can be found, repaired and deleted.
 """
 
 from __future__ import annotations
@@ -32,10 +37,10 @@ from pynori.errors import DocumentDoesNotFit
 from pynori.runtime.time.clock import SystemClock, wire_time
 
 T = TypeVar("T")
-EVERYTHING = 2**31 - 1  # as the size of a page
+EVERYTHING = 2**31 - 1  # The page size that means no limit.
 LOAD_DOCUMENTS_MIN = 64
 LOAD_SIZE_BYTES = 8 * limits.MIB  # about as much is loaded at a time
-ALIAS = "pynori_document"  # in `select`, a name in quotes needs it, or would be a string
+ALIAS = "pynori_document"  # In `select`, a quoted name needs this alias before it, or it would be a string.
 _ALL_DOCUMENTS = "@all_docs"  # in a query, it stands for every collection
 _PAGE_GROWTH = 8
 _NO_ANSWER = Answer([])
@@ -43,7 +48,7 @@ _UNREAD: Any = object()
 
 
 class Row(Generic[T]):
-    """A version of a document."""
+    """One version of a candidate document. Its object is decoded at the first use."""
 
     __slots__ = ("_documents", "_record", "fits", "stored", "text")
 
@@ -56,7 +61,7 @@ class Row(Generic[T]):
 
     @property
     def record(self) -> Any:
-        """Its object. If it does not fit the class, a dict of the fields that it has."""
+        """The document's object or, if it does not fit the class, a dict of the fields that it has."""
         if self._record is _UNREAD:
             try:
                 self._record = self._documents.model.read(self.stored)
@@ -71,10 +76,11 @@ class Row(Generic[T]):
 
 
 class Matching(Generic[T]):
-    """One operation on the matches of a condition.
+    """The state of one operation on the matches of a condition.
 
-    includes: paths in RQL of ids, whose documents are gathered in `included`. answer: to the last query for documents.
-    is_for_write: no cache, no other replica and no stale index may hide a match.
+    `includes` are the RQL paths of fields with ids, and the documents that they name are collected in `included`.
+    `answer` is the response to the last query for documents. With `is_for_write`, reads avoid caches, other replicas
+    and stale indexes, any of which could hide a match.
     """
 
     def __init__(
@@ -90,8 +96,8 @@ class Matching(Generic[T]):
         self.upper, self._lower, self._is_reliable = bounds_of(condition)
         self.included: dict[str, msgspec.Raw] = {}
         self.answer = _NO_ANSWER
-        self.has_rejected = False  # a candidate was no match
-        self.skips_invalid = False  # a document that does not fit the class is no match
+        self.has_rejected = False  # Whether some candidate has turned out not to match.
+        self.skips_invalid = False  # If set, a document that does not fit the class never matches.
         self._options = (
             msgspec.structs.replace(options, allow_stale=False) if is_for_write and options.allow_stale else options
         )
@@ -102,7 +108,7 @@ class Matching(Generic[T]):
     # ---- requests
 
     def ask(self, clause: Clause, rest: str = "", take: int = EVERYTHING, skip: int = 0) -> Answer:
-        """Run a query. rest: its other clauses."""
+        """Query the collection with `clause` as the condition. `rest` has the further clauses, such as `order by`."""
         if clause is NEVER:
             return Answer([])
         text, names = _query_text(self.documents.name, clause.text, len(clause.values), rest)
@@ -122,14 +128,14 @@ class Matching(Generic[T]):
         return _ids_of(self.ask(clause, " select id()"))
 
     def rows_in(self, clause: Clause, order: str = "", take: int = EVERYTHING, skip: int = 0) -> list[Row[T]]:
-        """One page of candidates."""
+        """Return one page of the candidates that a clause finds, without testing them."""
         include = f" include {', '.join(self._includes)}" if self._includes else ""
         self.answer = answer = self.ask(clause, order + include, take, skip)
         self.included |= answer.includes
         return [Row(self.documents, text) for text in answer.results]
 
     def load(self, ids: Sequence[str]) -> list[Row[T]]:
-        """The versions that documents have now, if those match."""
+        """Load the current versions of some documents, and return those that match."""
         request = Load(tuple(ids), tuple(path.replace("'", "") for path in self._includes))
         answer = read_answer(self._send(request))
         self.included |= answer.includes
@@ -139,7 +145,11 @@ class Matching(Generic[T]):
     # ---- the rule
 
     def matches_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None = None) -> list[Row[T]]:
-        """unconfirmed: the parts in RQL to ask the index for. By default, those that not every candidate fulfils."""
+        """Return the rows for which the condition holds.
+
+        `unconfirmed` are the RQL parts for which the index has to be asked. By default, those are all except the ones
+        that the whole condition requires, which every candidate already fulfils.
+        """
         if self._rql_parts or (isinstance(self.condition, AllOf) and not self.condition.operands):
             matches = self._confirmed_among(rows, unconfirmed)
         else:
@@ -152,9 +162,9 @@ class Matching(Generic[T]):
         return matches
 
     def _is_member(self, row: Row[T]) -> bool:
-        """Whether a document is in the collection, has not expired, and is not of another class.
+        """Return whether a document is in the collection, has not expired, and is not of another class.
 
-        A class reads the documents of the siblings that it is a view of.
+        A document of another class does count if this class can read it, as a view can (`mapping/relatives.py`).
         """
         documents = self.documents
         is_there = documents.holds(row.stored) or (
@@ -165,6 +175,7 @@ class Matching(Generic[T]):
         return row.fits or not documents.model.is_foreign(row.stored) or row.is_valid()
 
     def _confirmed_among(self, rows: list[Row[T]], unconfirmed: Sequence[Rql] | None) -> list[Row[T]]:
+        """Test some rows against a condition with RQL parts, asking the index which of them each part holds for."""
         parts, condition = self._rql_parts, self.condition
         required = condition.operands if isinstance(condition, AllOf) else [condition]
         if unconfirmed is None:
@@ -186,9 +197,10 @@ class Matching(Generic[T]):
     # ---- all matches
 
     def stream(self, within: Clause = ALWAYS, order: str = "", wanted: int | None = None) -> Iterator[Row[T]]:
-        """The matches within a part of the index, in its order. wanted: how many the caller probably takes.
+        """Iterate over the matches that also satisfy the clause `within`. `order` is an `order by` clause, or "".
 
-        The first page comes from one query. Of later ones only the ids do, so that little is in memory at a time.
+        `wanted` is how many matches the caller will probably take. The first page comes from one query. For later pages
+        only the ids do, and the documents are loaded in chunks, so that few are in memory at a time.
         """
         clause, take = self.upper if within is ALWAYS else all_of(self.upper, within), wanted or limits.BY_QUERY_BATCH
         rows = self.rows_in(clause, order, take)
@@ -196,6 +208,9 @@ class Matching(Generic[T]):
         return iter(matches) if is_all else chain(matches, self._later(clause, order, wanted, rows))
 
     def _later(self, clause: Clause, order: str, wanted: int | None, first_page: list[Row[T]]) -> Iterator[Row[T]]:
+        """Yield the matches after the first page. Each query asks for more ids from the start, and skips those already
+        seen.
+        """
         seen, take = {row.stored.id for row in first_page}, wanted or limits.BY_QUERY_BATCH
         while take < EVERYTHING:
             take = min(max(take * _PAGE_GROWTH, LOAD_DOCUMENTS_MIN), EVERYTHING) if wanted else EVERYTHING
@@ -207,7 +222,7 @@ class Matching(Generic[T]):
             seen.update(ids)
 
     def loaded(self, ids: Iterable[str]) -> Iterator[Row[T]]:
-        """The matches among some documents, in this order."""
+        """Load some documents in chunks, and yield those that match, in the order of `ids`."""
         waiting, count = iter(ids), LOAD_DOCUMENTS_MIN
         while part := list(islice(waiting, count)):
             rows = self.load(part)
@@ -215,7 +230,7 @@ class Matching(Generic[T]):
             count = next_count(count, rows)
 
     def marked_as_others(self) -> Clause:
-        """The documents whose `@class`, or whose tag of msgspec, may name another class."""
+        """Return a clause for the documents whose `@class`, or whose msgspec tag, may name another class."""
         model = self.documents.model
         own_marks: dict[str, list[Any]] = {CLASS: sorted(model.own_names())}
         for name, tag in model.library_tags():
@@ -223,7 +238,7 @@ class Matching(Generic[T]):
         return any_of(*(_has_other_value(name, marks) for name, marks in own_marks.items()))
 
     def certain(self) -> Clause:
-        """The documents that match without a look at their objects."""
+        """Return a clause for the documents that certainly match, so that their objects need not be read."""
         model = self.documents.model
         if self.skips_invalid or not self._is_reliable or self._lower is NEVER or model.has_tagged_relatives():
             return NEVER
@@ -233,13 +248,16 @@ class Matching(Generic[T]):
         return all_of(self._lower, *map(negated, doubts))
 
     def is_settled(self) -> bool:
-        """Whether the candidates are exactly the matches, so that the database can work on them by itself."""
+        """Return whether all candidates are certain to match, so that the database can sort, count or sum them by
+        itself.
+        """
         certain = self.certain()
         return certain is self.upper or (
             certain is not NEVER and not self.count_in(all_of(self.upper, negated(certain)))
         )
 
     def count(self, certain: Clause | None = None) -> int:
+        """Return the number of matches. The index counts the certain ones, and only the other candidates are read."""
         certain = self.certain() if certain is None else certain
         doubtful = 0 if certain is self.upper else sum(1 for _ in self.stream(negated(certain)))
         return self.count_in(certain) + doubtful
@@ -247,7 +265,7 @@ class Matching(Generic[T]):
 
 @lru_cache(4 * NAMES_CACHED)
 def _query_text(collection: str, condition: str, value_count: int, rest: str) -> tuple[str, tuple[str, ...]]:
-    """The query for the text of a clause, and the names of its parameters."""
+    """Return the query for a clause's text, with a parameter for each `{}`, and the names of those parameters."""
     names = tuple(f"p{number}" for number in range(value_count))
     where = "" if condition == ALWAYS.text else " where " + condition.format(*(f"${name}" for name in names))
     return f"from {quoted(collection)}{' as ' + ALIAS if ALIAS in rest else ''}{where}{rest}", names
@@ -261,7 +279,8 @@ def _has_other_value(name: str, values: list[Any]) -> Clause:
 def _is_valid_or_reported(row: Row[Any]) -> bool:
     if not row.is_valid():
         message = f"claim() skips document '{row.stored.id}', which is not valid for the class. Repair or delete it."
-        warnings.warn(message, stacklevel=1)  # one place, so that a worker that polls is told once
+        # The warning always has the same location, so a worker that polls gets it only once.
+        warnings.warn(message, stacklevel=1)
     return row.is_valid()
 
 
@@ -270,7 +289,7 @@ def _ids_of(answer: Answer) -> list[str]:
 
 
 def next_count(count: int, rows: Sequence[Row[Any]]) -> int:
-    """How many documents to load next, after `count` ids gave these rows."""
+    """Return how many documents to load next, given that the last `count` ids produced these rows."""
     size_bytes = sum(len(row.text) for row in rows)
     fitting = len(rows) * LOAD_SIZE_BYTES // size_bytes if size_bytes else EVERYTHING
     return max(1, min(2 * count, fitting, limits.BY_QUERY_BATCH))

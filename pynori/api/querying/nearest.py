@@ -1,4 +1,9 @@
-"""The nearest neighbours among the matches of a condition. The condition only filters: it adds nothing to a score."""
+"""Finds the nearest neighbours of a vector or a string among the matches of a condition.
+
+A `vector.search` runs within the condition's upper bound (`bounds.py`), and its results are then tested like any
+candidates. If too few of them match, the search is repeated for more. The condition only filters, and adds nothing to a
+score.
+"""
 
 from __future__ import annotations
 
@@ -14,12 +19,12 @@ from pynori.api.querying.rql import Clause, all_of, negated
 from pynori.errors import InvalidArgument
 
 T = TypeVar("T")
-_SAMPLE_SIZE = 16  # documents that tell whether a field without a type has words or vectors
+_SAMPLE_SIZE = 16  # This many documents are read to find out whether an untyped field holds words or vectors.
 _GROWTH = 4
 
 
 def vector_path(root: FieldPath) -> FieldPath:
-    """The one `Vector` field of a class."""
+    """Return the path of a class's only `Vector` field. Raises InvalidArgument if it has none, or several."""
     declared = filter(None, map(shapes.shape_of, shapes.options_of(root.kind)))
     fields = (field for shape in declared for field in shape.fields)
     names = {field.attribute for field in fields if shapes.is_vector(shapes.sole(field.kind))}
@@ -29,10 +34,11 @@ def vector_path(root: FieldPath) -> FieldPath:
 
 
 def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> list[Row[T]]:
-    """The best first. The search is widened while candidates turn out not to match."""
+    """Return the `k` matches that are nearest to `to`, best first."""
     text, question = _search_of(matching, path, to)
     has_words = bool(matching.condition._rql_parts())
-    within = negated(negated(matching.upper)) if has_words else matching.upper  # words in a negation have no score
+    # A full-text search inside a negation adds no score, so negate it twice.
+    within = negated(negated(matching.upper)) if has_words else matching.upper
     count = k
     while True:
         rows = matching.rows_in(all_of(within, Clause(text, (question, count))), take=count)
@@ -43,7 +49,10 @@ def nearest_rows(matching: Matching[T], path: FieldPath, to: Any, k: int) -> lis
 
 
 def _search_of(matching: Matching[Any], path: FieldPath, to: Any) -> tuple[str, str]:
-    """The text of a clause with places for the question and the number of results, and that question."""
+    """Return the text of the `vector.search` clause, and the string or encoded vector to search for.
+
+    The text has two placeholders: one for that value, and one for the number of results.
+    """
     embed = matching.documents.database.options.embed
     kind, field, form = shapes.sole(path.kind), path.text, "{}"
     if shapes.is_a(kind, str) or (kind is Any and isinstance(to, str) and _holds_words(matching, path)):
@@ -61,6 +70,7 @@ def _search_of(matching: Matching[Any], path: FieldPath, to: Any) -> tuple[str, 
 
 
 def _holds_words(matching: Matching[Any], path: FieldPath) -> bool:
+    """Return whether a sample of an untyped field has ordinary strings, rather than encoded vectors."""
     having = Clause(f"(exists({path.text}) and {path.text} != null)")
     rows = matching.rows_in(all_of(matching.upper, having), take=_SAMPLE_SIZE)
     values = (value for row in rows for value in path.values_of(row.record))

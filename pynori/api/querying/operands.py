@@ -1,4 +1,9 @@
-"""Turns the values in a field expression into the form that the objects have, or refuses them."""
+"""Validates and converts the values in field expressions, such as the 10 in `P.price < 10`.
+
+A condition is tested on objects, so each *operand* must have the form that the field has in an object. A value of
+another type is converted if the field would read it as an equal value. Otherwise it is refused, since the condition
+could never mean what the program intends.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +23,14 @@ from pynori.api.values import to_json
 from pynori.errors import InvalidArgument
 
 NUMBERS = (int, float, Decimal)
-OWN_TYPES = (str, int, bool, type(None))  # that every field which can have them reads as they are
+OWN_TYPES = (str, int, bool, type(None))  # Types whose values need no conversion.
 
 
 def operand_for(path: FieldPath, value: object, kind: Any = None) -> Any:
-    """A value as the objects have it. kind: of the items, if it is one of those. Raises: InvalidArgument."""
+    """Return a value in the form that the field at `path` has in objects. Raises InvalidArgument.
+
+    If the value stands for an item of a list, `kind` is the type of the items.
+    """
     kind = path.kind if kind is None else kind
     if isinstance(value, Computed | list | tuple | set):
         raise InvalidArgument(f"'{path.title}' must be compared with a single value, got {value!r:.60}")
@@ -54,7 +62,9 @@ def operand_for(path: FieldPath, value: object, kind: Any = None) -> Any:
 
 
 def item_for(path: FieldPath, value: object, kind: Any) -> Any:
-    """As `operand_for`, for an item that may be a list or a duration, which no query compares."""
+    """As `operand_for`, for an item to remove from a list. It may also be a list or a timedelta, which queries
+    refuse.
+    """
     if not isinstance(value, (*LISTS, timedelta)):
         return operand_for(path, value, kind)
     try:
@@ -66,7 +76,7 @@ def item_for(path: FieldPath, value: object, kind: Any) -> Any:
 
 
 def operand_under(path: FieldPath, operand: Any) -> Any:
-    """An operand that was given for the same stored field in another class, as the objects of this class have it."""
+    """Convert an operand that was given for the same stored field in another class, as far as that is possible."""
     if operand is None:
         return None
     kind = shapes.item_of(shapes.sole(path.kind)) if path.is_list else path.kind
@@ -78,13 +88,15 @@ def operand_under(path: FieldPath, operand: Any) -> Any:
 
 
 def _as_read(value: object, kind: Any, path: FieldPath) -> Any:
-    """A value after `put` and `get` with a type. Raises: MISFITS."""
+    """Return what `get` would give for a value that `put` has stored under this type. Raises one of MISFITS."""
     dumper = codec.dumper_of(kind, path.writer)
     return codec.loader_of(kind)(to_json(dumper(value) if dumper else value))
 
 
 def _untyped(value: object, path: FieldPath) -> Any:
-    """What `get` would return for a value that is put into a field without a type. Times stay times."""
+    """Return what `get` would give for a value in a field without a type. Dates and times are not turned into
+    strings.
+    """
     if type(value) in OWN_TYPES or isinstance(value, date | float):
         return value
     if isinstance(value, Decimal) and not value.is_finite():
@@ -100,7 +112,10 @@ def _is_short_key(value: object) -> bool:
 
 
 def _fits(value: object, options: list[Any]) -> bool:
-    """Bounds need not be values that the field could hold: 9.5 for an int, a date for a datetime."""
+    """Return whether a value can be compared with a field of these types as it is.
+
+    It need not be a value that the field could hold: 9.5 fits an int, and a date fits a datetime.
+    """
     origins = [shapes.origin_of(option) for option in options]
     if type(value) in origins:
         return True

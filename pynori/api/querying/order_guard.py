@@ -1,7 +1,8 @@
-"""Keeps a delete from a page that has its documents only because Python and RQL sort them differently.
+"""Refuses a delete with `limit` or `offset` if Python and RQL would sort the documents differently.
 
-Python sorts timestamps in strings by their spelling, and takes `P.options.Count` for a key. For programs written for
-version 0.2.0, "all but the newest" would then include the newest.
+Selections sort as Python does. That orders timestamps in strings by their spelling, and takes `P.options.Count` for a
+key. Version 0.2.0 sorted as RQL does: by time, and by the size of `options`. For a program written for that version,
+"delete all but the newest" could now delete the newest.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ from pynori.api.querying.paths import Form
 from pynori.api.values import moment_of
 from pynori.errors import InvalidArgument
 
-ROWS_BEYOND_PAGE = 100  # that are looked at too, because the other order may put them first
+ROWS_BEYOND_PAGE = 100  # This many rows after the page are checked too, because the other order may put them on it.
 
 
 def refuse_doubtful_order(matching: Matching[Any], keys: Sequence[SortKey], offset: int, limit: int | None) -> None:
-    """Raises: InvalidArgument."""
+    """Raise InvalidArgument if RQL would sort the documents on or near a page differently from Python."""
     paths = [key.path for key in keys if key.path.form in (Form.TEXT, Form.MIXED) or key.path.may_be_size]
     if not paths:
         return

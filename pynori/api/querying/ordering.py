@@ -1,7 +1,11 @@
-"""Orders matches as `sorted` orders their objects, and reads little more than the page that is asked for.
+"""Sorts the matches of a condition as Python's `sorted` would sort their objects, and returns one page of them.
 
-An index has that order for most documents. The *irregular* ones, such as those that lack a field with a default, are
-all read. Of the others, a *run* in the order of the index is read until no later document can belong to the page.
+The final sort always happens in Python, unless the index is known to be exact (`settled_order`). The aim is to read
+little more than the page before that.
+
+An index has the right order for most documents. The exceptions are called *irregular*, such as documents that lack a
+field which has a default. All of those are read. Of the regular ones, a *run* is read in the order of the index, until
+no later document can belong to the page. Together they are the *contenders* for the page.
 """
 
 from __future__ import annotations
@@ -26,7 +30,8 @@ from pynori.api.values import moment_of
 from pynori.errors import InvalidQuery
 
 T = TypeVar("T")
-_SPELLING_MARGIN = timedelta(days=3)  # two timestamps that are further apart are spelt in their order, in any zones
+# Two timestamps that are further apart than this sort the same way as strings and as times, whatever their zones.
+_SPELLING_MARGIN = timedelta(days=3)
 
 
 class SortKey(NamedTuple):
@@ -38,7 +43,7 @@ class SortKey(NamedTuple):
         return ("-" if self.is_descending else "") + self.path.title + (".ignoring_case()" * self.ignores_case)
 
     def of(self, row: Row[Any]) -> tuple[Any, ...]:
-        """A document with several values is sorted by the one that comes first."""
+        """Return the value by which a row is sorted. If it has several values, the one that sorts first counts."""
         ranks = [rank_of(value, self.ignores_case) for value in self.path.values_of(row.record)]
         return (max if self.is_descending else min)(ranks, default=(0,))
 
@@ -63,7 +68,9 @@ class _Other:
 
 
 def rank_of(value: Any, ignores_case: bool = False) -> tuple[Any, ...]:
-    """A key for `sorted` that takes values of all types: None first, then numbers, strings, times, and the rest."""
+    """Return a key for `sorted` that works across types: None first, then numbers, strings, times, lists and
+    the rest.
+    """
     if isinstance(value, Enum) and not has_own_order(type(value)):
         value = value.value
     if value is None:
@@ -82,7 +89,7 @@ def rank_of(value: Any, ignores_case: bool = False) -> tuple[Any, ...]:
 
 
 def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int | None) -> list[Row[T]]:
-    """The matches from an offset on. Without keys, they come in the order of the index."""
+    """Return up to `limit` matches from `offset` on, in order. Without keys, that is the order of the index."""
     if limit == 0:
         return []
     end = None if limit is None else min(offset + limit, EVERYTHING)
@@ -91,7 +98,7 @@ def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int
             return matching.matches_among(matching.rows_in(matching.upper, order, limit or EVERYTHING, offset))
         if keys and end is not None:
             return _first(_contenders(matching, keys, end), keys, end)[offset:]
-    except InvalidQuery:  # a server that cannot sort case-sensitively. Any other reason comes up again.
+    except InvalidQuery:  # The server cannot sort case-sensitively. Any other cause will be raised again below.
         pass
     if keys:
         return _first(_every_match(matching) if end is None else matching.stream(), keys, end)[offset:]
@@ -99,13 +106,13 @@ def page(matching: Matching[T], keys: Sequence[SortKey], offset: int, limit: int
 
 
 def _every_match(matching: Matching[T]) -> Iterator[Row[T]]:
-    """From one snapshot, unless the index rules out nothing."""
+    """Iterate over all matches. They come from one query, and so one snapshot, unless the index rules out nothing."""
     is_scan = matching.upper is ALWAYS and matching.certain() is NEVER
     return matching.stream(wanted=None if is_scan else EVERYTHING)
 
 
 def _first(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int | None) -> list[Row[T]]:
-    """The first rows in order. Ties keep the order in which they came."""
+    """Sort some rows, and return the first `count`, or all for None. Ties keep the order in which they came."""
     waiting, step = iter(rows), None if count is None else max(count, limits.BY_QUERY_BATCH)
     kept: list[Row[T]] = []
     while part := list(islice(waiting, step)):
@@ -117,7 +124,7 @@ def _first(rows: Iterable[Row[T]], keys: Sequence[SortKey], count: int | None) -
 
 
 def settled_order(matching: Matching[Any], keys: Sequence[SortKey]) -> str | None:
-    """The `order by` with which the database returns exactly the matches in their order, if there is one."""
+    """Return the `order by` clause with which the database returns exactly the matches in Python's order, or None."""
     doubts = []
     for key in keys:
         path = key.path
@@ -146,7 +153,10 @@ def _has_strings(key: SortKey) -> bool:
 
 
 def _irregular(key: SortKey) -> Clause:
-    """The documents that the index does not sort by the value which their object has, strings like timestamps aside."""
+    """Return a clause for the documents that the index does not sort by the value that their objects have.
+
+    It does not cover strings that look like timestamps, which the callers treat separately.
+    """
     path = key.path
     is_one_value = not (path.is_list or path.is_fanned_out or path.is_id)
     if path.reading is Reading.UNKNOWN or not path.is_ordered_as_stored or not is_one_value:
@@ -168,7 +178,7 @@ def _irregular(key: SortKey) -> Clause:
 
 
 def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
-    """Matches among which the first `count` are."""
+    """Yield a set of matches that is certain to contain the first `count` in the order of the keys."""
     first = keys[0]
     if first.path.is_id and first.path.root is not Any:
         ids = sorted(matching.ids_in(matching.upper), key=folded if first.ignores_case else None)
@@ -191,7 +201,7 @@ def _contenders(matching: Matching[T], keys: Sequence[SortKey], count: int) -> I
 
 
 def _run(rows: Iterator[Row[T]], keys: Sequence[SortKey], count: int) -> Iterator[Row[T]]:
-    """The first rows, and those that the index cannot tell from the last of them."""
+    """Yield the first `count` rows, and then those that the index cannot tell apart from the last of them."""
     head = list(islice(rows, count))
     yield from head
     if len(head) == count and (tie := _tie_of(head[-1], keys)) is not None:
@@ -202,7 +212,9 @@ def _run(rows: Iterator[Row[T]], keys: Sequence[SortKey], count: int) -> Iterato
 
 
 def _tie_of(row: Row[Any], keys: Sequence[SortKey]) -> list[Any] | None:
-    """The keys of a row up to the first that the index has only roughly. None: it has them all."""
+    """Return a row's keys up to the first one that the index holds only approximately, or None if it has all
+    exactly.
+    """
     ranks = []
     for key in keys:
         rank, is_exact = _as_indexed(key, row)
@@ -213,7 +225,7 @@ def _tie_of(row: Row[Any], keys: Sequence[SortKey]) -> list[Any] | None:
 
 
 def _as_indexed(key: SortKey, row: Row[Any]) -> tuple[Any, bool]:
-    """A key as far as the index surely keeps it, and whether that is all of it."""
+    """Return as much of a row's key as the index certainly keeps, and whether that is all of it."""
     rank = key.of(row)
     value = rank[-1]
     if isinstance(value, str):
@@ -225,7 +237,10 @@ def _as_indexed(key: SortKey, row: Row[Any]) -> tuple[Any, bool]:
 
 
 def _run_of_timestamps(rows: Iterator[Row[T]], key: SortKey, count: int) -> Iterator[Row[T]]:
-    """Strings that the index sorts as points in time, whereas Python sorts them by their spelling."""
+    """Yield a run of strings that the index sorts as times, whereas Python sorts them by their spelling.
+
+    After `count` rows, it goes on for as long as a later time could still be spelt as an earlier string.
+    """
     last: datetime | None = None
     for number, row in enumerate(rows, 1):
         moment = moment_of(key.path.value_of(row.record))

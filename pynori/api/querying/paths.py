@@ -1,4 +1,15 @@
-"""The path of a field: how to read its value from an object, and what its stored form tells about that value."""
+"""`FieldPath`, which describes a field at any depth of a collection's documents, such as `address.city`.
+
+A path is a series of `Step`s, and is extended with `child` and `item`. It serves two purposes:
+
+- `values_of` reads the field from an object, so that a condition can be tested in Python.
+- Its other attributes say how the stored JSON relates to that value: its RQL name, its `Form`, its defaults and
+  aliases, and whether the class may change the value when it reads it (`Reading`). From these, `bounds.py` and
+  `ordering.py` decide how far an index can be trusted.
+
+A `kind` is a type annotation, and a `record` is the object of a document. A *holder* is the object, dict or list in
+which a step is looked up. A path is *fanned out* if it leads through a list, and so has one value for each item.
+"""
 
 from __future__ import annotations
 
@@ -51,38 +62,42 @@ class Form(Enum):
 
 
 class Unforeseen(Enum):
-    """The value of a field that a document lacks, where no default tells it."""
+    """Stands for the value that an object has when its document lacks the field, if that is not a known constant."""
 
     RENEWED = auto()  # it differs at each read, so it equals no value that a program could know
     DERIVED = auto()
 
 
 class Step(NamedTuple):
+    """One part of a path. `attribute` is its name in Python."""
+
     attribute: str
-    name: str  # in documents
+    name: str  # Its name in documents.
     rql: str  # ends with [] if the path goes on in the items of a list
     key_kind: Any = None  # the type of the keys, if it is a key of a mapping whose keys need not be strings
-    is_key: bool = False  # no class declares it
+    is_key: bool = False  # It is the key of a dict, and not a field that a class declares.
 
 
 @dataclass(frozen=True, eq=False)
 class FieldPath:
-    """A field at any depth, or without steps the object itself."""
+    """A field at any depth. A path without steps stands for the object itself."""
 
     root: Any  # the class of the documents
-    prefix: str  # of their ids
+    prefix: str  # The prefix of their ids.
     kind: Any
     steps: tuple[Step, ...] = ()
-    start: int = 0  # the steps before it lead to a list, and the path is read from one of its items
+    # Inside `any()`: the steps before this index lead to a list, and the path is read from one of its items.
+    start: int = 0
     writer: Shape | None = None  # the pydantic model that writes the value
     reading: Reading = Reading.PLAIN
-    is_lax: bool = False  # pydantic reads it, which also takes a number from a string, and so on
+    is_lax: bool = False  # pydantic reads it, and accepts other types too, such as a string for a number.
     is_fanned_out: bool = False  # it leads through a list, so an object has any number of values
     is_ambiguous: bool = False  # the index also has values under this path that the object does not show
     is_id: bool = False
     has_enum_values: bool = False  # objects have the values of an enumeration, as pydantic's use_enum_values says
     other_names: tuple[str, ...] = ()  # paths in RQL from which the class may take the value instead
-    fallbacks: tuple[list[Any] | Unforeseen, ...] = ()  # the values of an object whose document lacks the path
+    # The values that an object may have at this path if its document lacks it.
+    fallbacks: tuple[list[Any] | Unforeseen, ...] = ()
 
     @cached_property
     def title(self) -> str:
@@ -95,7 +110,7 @@ class FieldPath:
 
     @cached_property
     def text(self) -> str:
-        """The path for the text of a clause."""
+        """The RQL path, escaped for use in the text of a `Clause`."""
         return escaped(self.rql)
 
     @cached_property
@@ -113,7 +128,7 @@ class FieldPath:
 
     @cached_property
     def stored_types(self) -> frozenset[Any]:
-        """The same, with the types of the values of an enumeration in its place."""
+        """As `types`, but with each enumeration replaced by the types of its values."""
         return frozenset(stored for kind in self.types for stored in _stored_types_of(kind))
 
     @cached_property
@@ -160,7 +175,9 @@ class FieldPath:
 
     @cached_property
     def is_ordered_as_stored(self) -> bool:
-        """False for an address, whose string has another order, and for an enumeration with an order of its own."""
+        """Whether stored values sort as the objects' do. Addresses do not, nor does an enumeration with its own
+        order.
+        """
         return self.form is not Form.OTHER and not any(
             has_own_order(kind)
             for kind in self.types
@@ -169,20 +186,22 @@ class FieldPath:
 
     @cached_property
     def _attribute(self) -> str | None:
-        """That of a top-level field."""
+        """The attribute's name if this is a top-level field of a class, and otherwise None."""
         is_top_level = len(self.steps) == 1 and not self.start
         return self.steps[0].attribute if is_top_level and not shapes.is_a(self.root, (dict, *LISTS)) else None
 
     @cached_property
     def may_be_size(self) -> bool:
-        """Whether it ends with a key that RQL takes for the size of its holder, if that lacks the key."""
+        """Whether the path ends with a key such as `Count`, which RQL takes for the size of a holder that lacks that
+        key.
+        """
         if self.start or not self.steps or not self.steps[-1].is_key:
             return False
         holder, _, name = self.title.rpartition(".")
         return bool(holder) and name.capitalize() in SIZE_NAMES
 
     def sizes_in_rql(self, record: Any) -> list[int]:
-        """The sizes that RQL takes such a path for in an object, where `values_of` finds a missing key."""
+        """Return the sizes that RQL would find at this path in an object, wherever `values_of` finds a missing key."""
         holders = [record]
         for step in self.steps[:-1]:
             holders = _members(holders, step)
@@ -204,7 +223,10 @@ class FieldPath:
     # ---- values
 
     def values_of(self, record: Any) -> list[Any]:
-        """The value in an object, or one for each item of the lists on the way. What is missing is None."""
+        """Return the values at this path in an object: one, or one for each item of the lists on the way.
+
+        A missing value is None.
+        """
         if self.is_id and isinstance(record, Document):
             return [record.get("id", record.id)]
         if self._attribute is not None and type(record) is self.root:
@@ -216,23 +238,28 @@ class FieldPath:
         return values
 
     def as_held(self, value: Any) -> Any:
-        """One form for a member and its value, since pydantic leaves a default as it is."""
+        """Return an enumeration's member as its value if the class stores values, so that both forms compare equal.
+
+        Objects may have either, since pydantic does not convert a default.
+        """
         return value.value if self.has_enum_values and isinstance(value, Enum) else value
 
     def value_of(self, record: Any) -> Any:
-        """The same as one value, which is a list if the path leads through one."""
+        """As `values_of`, but return a single value, which is a list if the path leads through one."""
         values = self.values_of(record)
         return values[0] if len(values) == 1 and not self.is_fanned_out else values
 
     def source_in(self, record: Any, root: Origin) -> Source:
-        """Where `value_of` is in the stored text of an object."""
+        """Return where the result of `value_of` is in the object's stored JSON."""
         sources = _sources(record, root, self.steps)
         return sources[0] if len(sources) == 1 and not self.is_fanned_out else sources
 
     # ---- longer paths
 
     def item(self) -> FieldPath:
-        """The path of one item of this list, which is read from that item."""
+        """Return the path for one item of this list. Its values are read from such an item, not from the whole
+        object.
+        """
         kind = shapes.item_of(shapes.sole(self.kind)) if self.is_list else Any
         return replace(self._entered(), kind=kind, start=len(self.steps), fallbacks=self._item_fallbacks())
 
@@ -240,13 +267,14 @@ class FieldPath:
         return tuple(values if isinstance(values, Unforeseen) else list(items_of(values)) for values in self.fallbacks)
 
     def _entered(self) -> FieldPath:
+        """Return this path marked as continuing inside the items of its list."""
         last = self.steps[-1]
         if self.is_list and not last.rql.endswith(("[]'", "[]")):
             last = last._replace(rql=name_of_items(last.rql))
         return replace(self, steps=(*self.steps[:-1], last), is_fanned_out=True)
 
     def child(self, name: str) -> FieldPath:
-        """The path of a field of this value, or of its items. Raises: UnknownField."""
+        """Return the path of a field of this value, or of its items if it is a list. Raises UnknownField."""
         parent = self._entered() if self.is_list else self
         kind = shapes.item_of(shapes.sole(self.kind)) if self.is_list else self.kind
         declared = list(filter(None, map(shape_of, shapes.options_of(kind))))
@@ -262,6 +290,7 @@ class FieldPath:
         return parent._key(name, shapes.sole(kind))
 
     def _key(self, name: str, container: Any) -> FieldPath:
+        """Return the path of a key in this value, which is a mapping or has no declared type."""
         key_kind = None if get_args(container)[:1] in ((), (str,), (Any,)) else get_args(container)[0]
         path = self._longer(
             Step(name, name, name_in_rql(name), key_kind, is_key=True), shapes.item_of(container), [[None]]
@@ -279,7 +308,10 @@ class FieldPath:
         return name.lower() in ("count", "length") and bool(self.steps) and not self.rql.endswith(("[]'", "[]"))
 
     def _field(self, attribute: str, container: Any, owners: list[Shape], is_partial: bool) -> FieldPath:
-        """is_partial: some classes that the value may have lack the field."""
+        """Return the path of a field that the classes `owners` declare.
+
+        `is_partial` says that the value may also be of a class that lacks the field.
+        """
         fields = [shape.by_attribute[attribute] for shape in owners]
         field, is_pydantic = fields[0], owners[0].library == "pydantic"
         fallbacks = [fallback for shape in owners for fallback in _fallbacks_of(shape, attribute)]
@@ -323,7 +355,9 @@ class FieldPath:
         )
 
     def under(self, root: FieldPath) -> FieldPath:
-        """The same field in the documents of another class or collection. Raises: UnknownField."""
+        """Return the path of the same stored field in the documents of another class or collection. Raises
+        UnknownField.
+        """
         if self.root is root.root and self.prefix == root.prefix:
             return self
         path = root
@@ -341,17 +375,17 @@ def _uses_enum_values(shape: Shape) -> bool:
 
 
 def _can_be_named(name: str) -> bool:
-    """False for the name of a property that RQL takes for something else, also in quotes."""
+    """Return False for the name of a property that RQL takes for something else, even in quotes."""
     return bool(name) and "[" not in name and not name.endswith("()")
 
 
 def has_own_order(kind: Any) -> bool:
-    """Whether a class has another `<` than its values, which are strings or numbers."""
+    """Return whether a class defines its own `<`, instead of inheriting that of a string or a number."""
     return not any(kind.__lt__ is vars(plain)["__lt__"] for plain in (object, int, float, str))
 
 
 def items_of(values: Iterable[Any]) -> Iterable[Any]:
-    """The values, with the items of a list in its place."""
+    """Yield the values, with each list replaced by its items."""
     for value in values:
         if isinstance(value, LISTS):
             yield from value
@@ -360,7 +394,10 @@ def items_of(values: Iterable[Any]) -> Iterable[Any]:
 
 
 def _members(holders: Iterable[Any], step: Step) -> list[Any]:
-    """A dict in the place of an object is a TypedDict, or what is left of a document that does not fit."""
+    """Take one step from each holder, and return all values that this leads to.
+
+    A holder may be a dict where the class declares an object: that of a TypedDict, or of a document that does not fit.
+    """
     members = []
     for holder in holders:
         if isinstance(holder, dict):
@@ -378,7 +415,10 @@ def _members(holders: Iterable[Any], step: Step) -> list[Any]:
 
 
 def _property_of(value: str | float, name: str) -> Any:
-    """A string or a number has no keys, so a name such as `Year` or `Length` can only mean what it does in RQL."""
+    """Return a property of a string or a number, such as `Year` or `Length`, or None.
+
+    Such a value has no keys, so the name can only mean what it means in RQL.
+    """
     if name == "Value":
         return value
     if not name[:1].isupper():
@@ -398,7 +438,10 @@ def _may_have(item: Any, step: Step) -> bool:
 
 
 def _without_key(holder: dict[Any, Any], step: Step) -> list[Any]:
-    """The values for a name that a dict lacks as it is spelt. Some names mean something else in RQL, and so here."""
+    """Return the values for a step whose name is not literally a key of the dict.
+
+    Some names have a special meaning in RQL, and get the same here: `@metadata`, `id()`, dotted paths and `[]`.
+    """
     if step.key_kind is not None or not step.is_key:
         return [_keyed(holder, step)]
     if isinstance(holder, Document) and step.name in (METADATA, "id()"):
@@ -414,7 +457,7 @@ def _without_key(holder: dict[Any, Any], step: Step) -> list[Any]:
 
 
 def _whole_metadata(document: Document) -> dict[str, Any]:
-    """With the entries that a document has as attributes."""
+    """Return a document's metadata, including the entries that `Document` keeps as attributes."""
     return document.metadata | {
         "@id": document.id,
         "@collection": document.collection,
@@ -434,14 +477,14 @@ def _sources(holder: Any, source: Source, steps: Sequence[Step]) -> list[Source]
 
 
 def stored_name(holder: Any, step: Step) -> str:
-    """The name of a field in documents, which depends on the class of its holder."""
+    """Return the name that a step has in documents, which depends on the class of its holder."""
     shape = shape_of(type(holder))
     field = None if shape is None else shape.by_attribute.get(step.attribute)
     return step.name if field is None else field.name
 
 
 def member_of(holder: Any, step: Step) -> Any:
-    """The value of a field in something that is not a list. A dotted name may lead to a list of values."""
+    """Return the value of a step in a holder that is not a list. A dotted name may lead to a list of values."""
     values = _members([holder], step)
     return values[0] if len(values) == 1 else values
 
@@ -458,17 +501,20 @@ def _keyed(holder: Mapping[Any, Any], step: Step) -> Any:
 
 
 def key_in(holder: Mapping[Any, Any], step: Step) -> Any:
-    """The key that a step has in a mapping, also if it is new."""
+    """Return the key that a step stands for in a mapping, converted to the type of its keys. It need not exist yet."""
     if step.key_kind is None or step.attribute in holder:
         return step.attribute
     try:
         return msgspec.convert(step.name, step.key_kind, strict=False)
-    except codec.MISFITS:  # the class judges it
+    except codec.MISFITS:  # Whether the key fits is left to the class.
         return step.name
 
 
 def _common_kind(fields: Sequence[FieldShape]) -> Any:
-    """The type of a field that several classes have. A list keeps the first type, for a union has no items."""
+    """Return the type of a field that several classes declare: the union of their types.
+
+    If one is a list, the first type is used instead, because a union has no type for its items.
+    """
     kinds = tuple(field.kind for field in fields)
     if all(kind == kinds[0] for kind in kinds) or any(shapes.is_sequence(shapes.sole(kind)) for kind in kinds):
         return kinds[0]
@@ -495,7 +541,10 @@ def _stored_types_of(kind: Any) -> Iterable[Any]:
 
 
 def _fallbacks_of(shape: Shape, attribute: str) -> list[list[Any] | Unforeseen]:
-    """What an object has for a field that its document lacks. Nothing, if such a document does not fit."""
+    """Return the values that an object may have for a field that its document lacks.
+
+    The result is empty if the field is required, so that such a document does not fit the class.
+    """
     field = shape.by_attribute[attribute]
     if shape.library == "typed dict":
         return [] if attribute in shape.of.__required_keys__ else [[None]]
@@ -538,6 +587,9 @@ def _has_object_code(shape: Shape) -> bool:
 
 
 def _reading_of(shape: Shape, attribute: str) -> Reading:
+    """Return whether a class may change a field's stored value when it reads it, judging by its validators and
+    options.
+    """
     field = shape.by_attribute[attribute]
     annotations, has_code, is_respelt = repr(field.kind), _has_object_code(shape), field.is_custom
     if shape.library == "msgspec" and shape.of.__struct_config__.array_like:
@@ -578,7 +630,7 @@ def _other_names_of(shape: Shape, attribute: str) -> set[str]:
 
 
 def stored_form(path: FieldPath, value: Any) -> Any:
-    """A value of the field, or an item if it is a list, as `put` stores it. Raises: MISFITS."""
+    """Return a value of the field, or an item if it is a list, as the JSON data that `put` stores. Raises MISFITS."""
     if path.writer is not None and not isinstance(value, bytes) and not registered(type(value)):
         return sys.modules["pydantic_core"].to_jsonable_python(value)
     kind = shapes.item_of(shapes.sole(path.kind)) if path.is_list else path.kind

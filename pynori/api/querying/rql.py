@@ -1,4 +1,8 @@
-"""Conditions in RQL with their values, and the algebra that combines them."""
+"""`Clause`, a piece of an RQL condition with its values, and the functions that combine clauses.
+
+The combining functions simplify ALWAYS and NEVER away, and return those very objects when the result is constant.
+Callers can therefore test for them with `is`.
+"""
 
 from __future__ import annotations
 
@@ -8,11 +12,14 @@ from typing import Any, NamedTuple
 
 from pynori.api.names import quoted
 
-_KEYWORDS = ("true", "false", "null", "not", "and", "or", "distinct")  # that RQL would not take for a field
+_KEYWORDS = ("true", "false", "null", "not", "and", "or", "distinct")  # As the names of fields, these need quotes.
 
 
 class Clause(NamedTuple):
-    """text: a format string with `{}` for each value. depth: the nesting of its parentheses, at most."""
+    """An RQL condition. `text` is a format string with `{}` for each of `values`.
+
+    `depth` is an upper bound for how deeply it is nested.
+    """
 
     text: str
     values: tuple[Any, ...] = ()
@@ -31,12 +38,14 @@ def any_of(*clauses: Clause) -> Clause:
 
 
 def negated(clause: Clause) -> Clause:
+    """Return the negation of a clause."""
     if clause is ALWAYS or clause is NEVER:
         return NEVER if clause is ALWAYS else ALWAYS
     return Clause(f"(true and not {clause.text})", clause.values, clause.depth + 2)
 
 
 def _joined(operator: str, clauses: Iterable[Clause], neutral: Clause, decisive: Clause) -> Clause:
+    """Join clauses with an operator. A `neutral` operand is dropped, and a `decisive` one is the whole result."""
     operands = []
     for clause in clauses:
         if clause is decisive:
@@ -51,7 +60,7 @@ def _joined(operator: str, clauses: Iterable[Clause], neutral: Clause, decisive:
 
 
 def escaped(text: str) -> str:
-    """RQL as a part of the text of a clause."""
+    """Escape the braces in some RQL, so that it can be part of a clause's format string."""
     return text.replace("{", "{{").replace("}", "}}")
 
 
@@ -61,7 +70,7 @@ def name_in_rql(name: str) -> str:
 
 
 def name_of_items(path: str) -> str:
-    """The path in RQL of the items of a list."""
+    """Return the RQL path for the items of the list at `path`, such as `tags[]`."""
     if path.endswith("'"):
         return path[:-1].removesuffix("[]") + "[]'"
     return path.removesuffix("[]") + "[]"

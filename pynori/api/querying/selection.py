@@ -1,4 +1,13 @@
-"""A query that is built step by step, and what can be done with the documents that it finds."""
+"""`Selection`, the public class for the documents that match some conditions, with its reads, aggregates and writes.
+
+A selection is an immutable description of a query (`_Query`). Each method that runs it creates a `Matching`, which
+finds the matches (`matching.py`). `ordering.py` sorts and pages them, and `writing.py` changes them. Where an index is
+known to give exactly the result that the objects would, the work is left to the database.
+
+A selection from `Session.where` has a `Scope`, through which it returns the session's tracked objects. Its writes then
+change only those objects, and are stored when the session is saved. In a transaction, the versions that a result
+depends on are *guarded*: the commit checks that they are unchanged.
+"""
 
 from __future__ import annotations
 
@@ -52,16 +61,16 @@ class Match(NamedTuple, Generic[T]):
 
 
 class Scope(Protocol):
-    """The session of a selection."""
+    """What a selection needs of the session to which it belongs."""
 
     def begin(self, documents: Documents[Any]) -> Sequence[Condition]:
         """Count a request, and return the conditions that hooks add to it."""
 
     def track(self, documents: Documents[Any], stored: Stored) -> Any:
-        """The session's object for a document that was read."""
+        """Return the session's object for a document that was read."""
 
     def related(self, kind: type[Any], stored: Stored) -> Any:
-        """The session's object for a document that was included; None if the session has deleted it."""
+        """Return the session's object for an included document, or None if the session has deleted it."""
 
     def check_current(self, stored: Stored) -> None:
         """Raise ConcurrencyError if the session's object for a document is an older version."""
@@ -160,6 +169,11 @@ class Selection(Generic[T]):
         return path_of(field, self._documents.root)
 
     def _matching(self, *more: Condition, writes: bool = False) -> Matching[T]:
+        """Create the `Matching` for one operation, with the selection's conditions, `more`, and those of a session's
+        hooks.
+
+        With `writes`, refuse an ambiguous condition (`list_guard.py`), and read only current data.
+        """
         documents, options = self._documents, self._documents.database.options
         conditions = self._query.conditions + more
         if self._scope is not None:
@@ -172,7 +186,9 @@ class Selection(Generic[T]):
         return Matching(documents, condition, options, includes, is_for_write)
 
     def _included(self, matching: Matching[T], rows: Iterable[Row[T]]) -> dict[str, msgspec.Raw]:
-        """The documents that some matches refer to. A session gets to know them."""
+        """Return the included documents of some matches, and make them known to the session or the running
+        transaction.
+        """
         if not self._query.includes:
             return {}
         included = included_for(matching, rows, self._query.includes)
@@ -187,7 +203,9 @@ class Selection(Generic[T]):
 
     @property
     def _is_guarded(self) -> bool:
-        """Whether it belongs to the session of a transaction, which has to know each version that a result needs."""
+        """Whether the selection belongs to a transaction's session, which must know every version that a result depends
+        on.
+        """
         return self._scope is not None and self._scope.guards_reads
 
     def _guarded(self, rows: Iterable[Row[T]]) -> Iterator[Row[T]]:
@@ -197,6 +215,7 @@ class Selection(Generic[T]):
             yield row
 
     def _object(self, row: Row[T]) -> T:
+        """Return the object of a match: the session's, if there is one. Raises DocumentDoesNotFit."""
         if self._scope is not None:
             tracked: T = self._scope.track(self._documents, row.stored)
             return tracked
@@ -223,6 +242,9 @@ class Selection(Generic[T]):
         return results
 
     def _note_total(self, results: Results[T], matching: Matching[T]) -> None:
+        """Set `results.total`: from the page itself if it is the last one, by counting now if that is cheap, or else
+        lazily.
+        """
         query = self._query
         if (query.limit is None or len(results) < query.limit) and (results or not query.offset):
             results.total = query.offset + len(results)
@@ -283,7 +305,7 @@ class Selection(Generic[T]):
         try:
             if not is_guarded and (order := ordering.settled_order(matching, query.order)) is not None:
                 return Results(matching.ask(matching.upper, order + select, take, query.offset), Document.of)
-        except InvalidQuery:  # as in `ordering.page`
+        except InvalidQuery:  # The server cannot sort case-sensitively; see `ordering.page`.
             pass
         rows = list(self._guarded(self._page(matching)))
         if not self._is_guarded:
@@ -328,11 +350,11 @@ class Selection(Generic[T]):
         return (row.record for row in self._rows(matching or self._matching()))
 
     def _rows(self, matching: Matching[T]) -> Iterator[Row[T]]:
-        """The matches within `limit` and `offset`, in any order."""
+        """Iterate over the matches within `limit` and `offset`, in any order."""
         return self._guarded(self._page(matching) if self._query.is_paged else matching.stream())
 
     def _totals(self, path: FieldPath) -> tuple[Any, int]:
-        """The sum and the number of values."""
+        """Return the sum of a numeric field, and the number of its values."""
         check_numeric(path)
         matching = self._matching()
         if not self._query.is_paged and self._scope is None and (totals := _indexed_totals(matching, path)):
@@ -382,7 +404,8 @@ class Selection(Generic[T]):
 
     def _check_classes(self, matching: Matching[T]) -> None:
         """Refuse a delete before it begins, if it would reach the object of a relative of the class."""
-        if not self._documents.model.relatives():  # other marks are met on the way, which needs no index
+        # Documents of unrelated classes are refused during the delete instead, which needs no index.
+        if not self._documents.model.relatives():
             return
         rows = self._page(matching) if self._query.is_paged else matching.stream(matching.marked_as_others(), wanted=1)
         for row in rows:
@@ -408,7 +431,11 @@ class Selection(Generic[T]):
         return self._count_of(self._update(values, fields, self._query.limit))
 
     def _count_of(self, changes: Iterable[Any]) -> int:
-        """Make the changes. A call that is repeated after a timeout has none left, and waits for the replicas again."""
+        """Run the writes by consuming `changes`, and return their number.
+
+        It then waits for the replicas, even if nothing was written. That is the case when a call is repeated after a
+        timeout.
+        """
         count = 0
         try:
             for _ in changes:
@@ -438,7 +465,9 @@ class Selection(Generic[T]):
     def _update(
         self, values: Mapping[Any, Any] | None, fields: dict[str, Any], limit: int | None, is_claim: bool = False
     ) -> Iterable[Any]:
-        """The changes, or in a session the changed objects."""
+        """Implement `update` and `claim`. Return a lazy iterator of the writes or, in a session, the changed
+        objects.
+        """
         documents = self._documents
         if values is not None and not isinstance(values, Mapping):
             raise InvalidArgument(f"update() expects a dict of fields, got {values!r:.60}")
@@ -460,9 +489,9 @@ class Selection(Generic[T]):
         return writing.write_matches(matching, new_body, self._query.order, self._query.offset, limit)
 
     def _tracked(self, matching: Matching[T], limit: int | None, check: Callable[[Row[T]], object] = bool) -> list[Any]:
-        """The objects of a session whose stored versions match, and which still do with their unsaved changes.
+        """Return the session's objects whose stored versions match, and which still match with their unsaved changes.
 
-        check: is called with the row of each, and may refuse it.
+        `check` is called with the row of each, and may raise to refuse it.
         """
         scope, query = self._scope, self._query
         assert scope is not None
@@ -494,7 +523,10 @@ class Selection(Generic[T]):
 
 
 def _projected(matching: Matching[Any], rows: list[Row[Any]], select: str) -> Answer:
-    """The projections of some matches, in their order. A document that has changed meanwhile is tested again."""
+    """Run `select` on some matches, and return the projections in the same order.
+
+    A document that has changed since it was tested is loaded and tested again.
+    """
     texts: dict[str, msgspec.Raw | None] = {folded(row.stored.id): None for row in rows}
     answer = Answer([])
     for _ in range(limits.UPDATE_TRIES_MAX):
@@ -521,7 +553,9 @@ def _tallied(path: FieldPath, records: Iterable[Any]) -> Tally:
 
 
 def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int] | None:
-    """The sum and the number of values as the index has them. None: that would not be what the objects have."""
+    """Return the sum and the number of values from the index, or None if they might differ from those of the
+    objects.
+    """
     kind, name = shapes.sole(path.kind), path.rql
     if kind not in (int, float) or path.is_fanned_out or path.is_ambiguous or "'" in name:
         return None
@@ -547,7 +581,7 @@ def _indexed_totals(matching: Matching[Any], path: FieldPath) -> tuple[Any, int]
 def conditions_of(
     documents: Documents[Any], conditions: Iterable[Condition | str], parameters: Mapping[str, Any]
 ) -> tuple[Condition, ...]:
-    """Field expressions and RQL strings as conditions for a collection. Raises: InvalidArgument."""
+    """Convert field expressions and RQL strings to conditions for a collection. Raises InvalidArgument."""
     unused, root = set(parameters), documents.root
     result = []
     for condition in conditions:
@@ -561,7 +595,11 @@ def conditions_of(
 
 
 def _from_text(documents: Documents[Any], text: str, parameters: Mapping[str, Any], unused: set[str]) -> Condition:
-    """Its parameters get new names, for another condition may have the same."""
+    """Convert an RQL string to a condition.
+
+    Its parameters become anonymous placeholders, because another condition may use the same names. Those that it uses
+    are removed from `unused`.
+    """
     query = documents.translated(f"from Documents where ({text}\n)", parameters)
     pieces = re.split(r"""('(?:\\.|[^'\\])*'|"(?:\\.|[^"\\])*"|\$\w+)""", query.split("where", 1)[1].strip())
     names = {place: piece[1:] for place, piece in enumerate(pieces) if place % 2 and piece[0] == "$"}

@@ -1,7 +1,14 @@
-"""Makes a query mean what it would mean on the objects of a class, not on their documents.
+"""Rewrites an RQL query so that it means what it would mean on the objects of a class, rather than on their documents.
 
-An attribute becomes the name under which it is stored. A document that lacks a field matches as the field's default
-would, since that is what the program reads. A name that the class lacks gives a warning.
+There are three adjustments:
+
+- The name of an attribute is replaced by the name under which it is stored.
+- A name that the class lacks causes a warning.
+- A document that lacks a field matches as if it had the field's default, since that is what the program would read.
+
+For the last one, each comparison of a field with a default is recorded as a `Gap`. When the query runs, the comparison
+is evaluated on the default in Python, with the actual parameters. If the database would decide otherwise for a document
+without the field, the comparison gets an `or` or an `and not` for those documents.
 """
 
 from __future__ import annotations
@@ -31,7 +38,11 @@ _PACKAGE = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
 
 
 class Gap(NamedTuple):
-    """A test of a field, the documents that lack it, and the value that their objects have."""
+    """A comparison of a field that has a default.
+
+    `missing` is a condition that finds the documents without the field. `is_exact` says that the comparison is
+    case-sensitive.
+    """
 
     test: Expression
     is_exact: bool
@@ -40,13 +51,18 @@ class Gap(NamedTuple):
 
 
 class Translated(NamedTuple):
-    query: ast.Query | None  # None: it does not parse, which the database will say
+    """The part of a translation that does not depend on the parameters. `unknown` has the warnings for unknown
+    names.
+    """
+
+    query: ast.Query | None  # None if the text does not parse. The database will report the error.
     text: str
     gaps: list[Gap]
     unknown: list[str]
 
 
 def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> str:
+    """Return the text of a query, adapted to the model's class and to these parameters."""
     if not model.shapes:
         return text
     known = _translated(model, text)
@@ -58,6 +74,7 @@ def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> s
 
 
 def _caller_level() -> int:
+    """Return the `stacklevel` of the first caller outside Pynori, so that a warning points to the user's code."""
     level, frame = 1, sys._getframe(1)
     while frame.f_back is not None and frame.f_code.co_filename.startswith(_PACKAGE):
         level, frame = level + 1, frame.f_back
@@ -79,7 +96,10 @@ def _translated(model: Model[Any], text: str) -> Translated:
 
 @lru_cache(4 * NAMES_CACHED)
 def _with_defaults(model: Model[Any], text: str, holding: tuple[bool | None, ...]) -> str:
-    """holding: whether the test of each gap is true of its default; None: nobody knows."""
+    """Return the query's text with its comparisons corrected for documents that lack a field.
+
+    `holding` says for each gap whether its comparison is true for the default, or has None if that is unknown.
+    """
     known = _translated(model, text)
     assert known.query is not None and known.query.where is not None
 
@@ -98,7 +118,7 @@ def _with_defaults(model: Model[Any], text: str, holding: tuple[bool | None, ...
 
 
 class _Names:
-    """The paths of one query."""
+    """Resolves the paths in one query against the fields of a class."""
 
     def __init__(self, model: Model[Any], query: ast.Query) -> None:
         self.unknown: list[str] = []
@@ -113,6 +133,7 @@ class _Names:
         self._own_names |= {each.alias for each in selected if query.group_by}
 
     def renamed(self) -> ast.Query:
+        """Return the query with stored names in place of attribute names."""
         query, select = self._query, self._query.select
         if select is not None:
             select = replace(select, fields=tuple(map(self._selected, select.fields)))
@@ -124,12 +145,14 @@ class _Names:
         )  # fmt: skip
 
     def _selected(self, field: ast.SelectField) -> ast.SelectField:
+        """Rename a field of `select`. It gets its original name as an alias, so that the results keep that name."""
         given, made = field.expression, self._in(field.expression)
         keeps_name = made != given and isinstance(given, Path) and field.alias is None
         alias = given.without(self._query.source.alias).text if keeps_name and isinstance(given, Path) else field.alias
         return replace(field, expression=made, alias=alias)
 
     def _in(self, node: Any) -> Any:
+        """Return an expression with all paths in it renamed."""
         if isinstance(node, Path):
             return self._path(node)
         if isinstance(node, Comparison):
@@ -138,7 +161,7 @@ class _Names:
             return ast.with_children(node, self._in)
         if node.name in ("counter", "counters", "timeseries", "id", "getMetadata"):
             return node
-        # Behind its field, a function takes options.
+        # Only a function's first argument is a field. Later names are options.
         own = [
             self._in(each) if at == 0 or not isinstance(each, Path) else each for at, each in enumerate(node.arguments)
         ]
@@ -155,7 +178,11 @@ class _Names:
         return replace(path, parts=tuple(parts))
 
     def _fields_along(self, path: Path) -> Iterator[tuple[int, list[Shape], FieldShape | None]]:
-        """For each part, as far as classes describe them: its position, the classes, and their field of that name."""
+        """Walk a path for as far as classes describe it.
+
+        For each part, yield its position, the classes of the value that it is looked up in, and their field of that
+        name or None.
+        """
         first = len(path.parts) - len(path.without(self._query.source.alias).parts)
         kind = self._kind
         for at in range(first, len(path.parts)) if first or path.parts[0] not in self._own_names else ():
@@ -170,7 +197,9 @@ class _Names:
             kind = shapes.item_of(shapes.sole(field.kind)) if "[" in path.parts[at] else field.kind
 
     def gaps(self, path: Path) -> Iterator[tuple[Expression, Any]]:
-        """For each field on a path that has a default: the documents that lack it, and the value at the path then."""
+        """For each field on a path that has a default, yield a condition for the documents that lack it, and the value
+        that the whole path then has.
+        """
         if any("[" in each for each in path.parts):
             return
         for depth, (at, declared, field) in enumerate(self._fields_along(path)):
@@ -192,6 +221,7 @@ class _Names:
 
 
 def _tests_in(node: Expression, is_exact: bool) -> Iterator[tuple[Expression, bool, Path]]:
+    """Yield each comparison of a field in a condition, with whether it is case-sensitive and with the field's path."""
     is_text_test = isinstance(node, Call) and node.name in ("startsWith", "endsWith") and len(node.arguments) == 2
     if isinstance(node, Comparison | Between | In) or is_text_test:
         if (path := ast.as_path(ast.children(node)[0])) is not None:
@@ -202,7 +232,7 @@ def _tests_in(node: Expression, is_exact: bool) -> Iterator[tuple[Expression, bo
 
 
 def _holds(gap: Gap, parameters: Mapping[str, Any]) -> bool | None:
-    """Whether an index would find the default."""
+    """Return whether the gap's comparison would be true for a document that stored the default, or None if unknown."""
     wanted: list[Any] = []
     for each in ast.children(gap.test)[1:]:
         if isinstance(each, Parameter):
@@ -223,7 +253,7 @@ def _holds(gap: Gap, parameters: Mapping[str, Any]) -> bool | None:
 
 
 def _key(value: Any, is_exact: bool) -> tuple[str, Any]:
-    """The kind of a value, and what is compared within the kind."""
+    """Return a value as an index sees it: its type, and the form in which it is compared with others of that type."""
     if isinstance(value, str):
         moment = moment_of(value)
         return ("string", value if is_exact else value.lower()) if moment is None else ("time", moment)
@@ -231,6 +261,10 @@ def _key(value: Any, is_exact: bool) -> tuple[str, Any]:
 
 
 def _matches(test: Expression, held: list[tuple[str, Any]], wanted: list[tuple[str, Any]]) -> bool:
+    """Evaluate a comparison as an index would. `held` has the field's values, and `wanted` the comparison's
+    operands.
+    """
+
     def some(*tests: Callable[[Any, Any], bool]) -> bool:
         return len(tests) == len(wanted) and any(
             all(

@@ -1,7 +1,10 @@
-"""Writes by condition. A document is written only if it matches at the moment of its write.
+"""Updates and deletes the documents that match a condition. Each is written only if it still matches at that moment.
 
-The condition is tested on the version that is read, and the write expects that version. If another write came between,
-the document is read and tested again.
+The ids of the candidates are found first. They are then loaded in chunks, the condition is tested on the loaded
+versions, and a transaction writes them, expecting those versions. If another write has intervened, the documents are
+loaded and tested again.
+
+A `NewBody` is the function that says what to write for one match.
 """
 
 from __future__ import annotations
@@ -23,9 +26,11 @@ from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.errors import ConcurrencyError
 from pynori.runtime.scheduling.threads import sleep
 
-SPARE_CANDIDATES = 7  # beyond a limit, to take the place of those that a rival is writing
+# With a limit, this many extra candidates are read, to replace those that a concurrent writer takes.
+SPARE_CANDIDATES = 7
 TRIES_WITHOUT_PAUSE = 8
-NewBody = Callable[[Row[Any]], bytes | None]  # None deletes the document, and its stored text itself keeps it
+# Returns the new JSON of a match. None deletes the document, and the very object `row.stored.json` leaves it unchanged.
+NewBody = Callable[[Row[Any]], bytes | None]
 
 
 class Change(NamedTuple):
@@ -43,8 +48,9 @@ class Change(NamedTuple):
 class Update:
     """The `NewBody` of an update.
 
-    If the class has no say in some fields, their new values are stored alike in every valid document. Then only the
-    first document goes through the class.
+    If the update sets constants in fields that the class neither checks nor converts, their JSON is the same in every
+    valid document. Only the first document then goes through the class, and its JSON for those fields is reused for the
+    others.
     """
 
     def __init__(self, documents: Documents[Any], change: Assignments | None, fields: Mapping[str, Any]) -> None:
@@ -53,7 +59,7 @@ class Update:
         self._fields = fields
         is_uniform = change is None and METADATA not in fields and all(map(documents.model.is_plain, fields))
         self._names = [documents.model.field(name).name for name in fields] if is_uniform else []
-        self._texts: Members = {}  # of the new values, once they are known
+        self._texts: Members = {}  # The JSON of the new values, once the first document has shown it.
 
     def __call__(self, row: Row[Any]) -> bytes:
         stored = row.stored
@@ -82,7 +88,10 @@ class Claim(Update):
 def write_matches(
     matching: Matching[Any], new_body: NewBody, keys: Sequence[SortKey], offset: int, limit: int | None
 ) -> Iterator[Change]:
-    """Change a page of matches. Without an offset, later ones take the place of those that no longer match."""
+    """Write the matches within `offset` and `limit`, and yield a `Change` for each.
+
+    With a limit and no offset, later matches take the place of those that no longer match when their turn comes.
+    """
     if offset or limit == 0:
         ids = [row.stored.id for row in ordering.page(matching, keys, offset, limit)]
         yield from _write(matching, new_body, ids, len(ids))
@@ -106,7 +115,10 @@ def write_matches(
 
 
 def _write(matching: Matching[Any], new_body: NewBody, ids: Iterable[str], most: int) -> Iterator[Change]:
-    """Write the first of these documents that match. Transactions shrink after a conflict, and grow otherwise."""
+    """Write up to `most` of these documents, in order, skipping those that do not match.
+
+    The transactions get smaller after a conflict, and larger otherwise.
+    """
     waiting, count, conflicts = deque(ids), LOAD_DOCUMENTS_MIN, 0
     while waiting and most > 0:
         part = [waiting.popleft() for _ in range(min(count, len(waiting)))]
@@ -127,7 +139,7 @@ def _write(matching: Matching[Any], new_body: NewBody, ids: Iterable[str], most:
 
 
 def _commit(matching: Matching[Any], new_body: NewBody, rows: Sequence[Row[Any]]) -> list[Change]:
-    """Write as many of the first rows as fit into a transaction. One that would stay as it is is only checked."""
+    """Write as many of the first rows as fit into one transaction. A document that would not change is only checked."""
     documents = matching.documents
     commands: list[Command] = []
     kept: list[Stored] = []
