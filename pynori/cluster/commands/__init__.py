@@ -1,7 +1,14 @@
-"""The commands that change the cluster's state, one file for each subject; `table.py` lists them all.
+"""The commands that change the cluster's state, one file for each subject. `table.py` lists them all.
 
-A command is applied by a function of the state as it sees it (`View`), its own fields and its raft index: no clock, no
-randomness, no disk. So all nodes that apply the same log hold the same state. Whoever proposes a command puts into its
-fields what needs a clock or chance. A command that raises an error changes nothing. Logs outlive programs: when the
-meaning of a command changes, the new one gets a new version and stands beside the old one.
+A *command* is an entry of the Raft log, with a name, a version and *fields*, which are its arguments. Every node
+applies it by calling a function `(view, fields, index)`. The `View` reads the state and collects the changes, and
+`index` is the entry's raft index. The function's result goes to the node that has *proposed* the command. Its docstring
+lists the fields after "fields:".
+
+These functions must be deterministic, so that all nodes that apply the same log hold the same state. They use no clock,
+no randomness and no files. The proposer puts anything of that kind into the fields. A command that raises an error
+changes nothing.
+
+A log may have entries from an earlier release. So when the meaning of a command changes, it gets a new version, and the
+function of the old version stays.
 """

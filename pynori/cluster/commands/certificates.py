@@ -1,8 +1,11 @@
 """Commands about the certificates of clients and nodes. Each is a value of the table `cluster`, see TABLES.md.
 
-The commands themselves protect the certificates of cluster admins, so a node that is behind cannot overlook one.
+A client's certificate is *registered* under its *identity*, a hash of its public key and its issuer's name. A renewed
+certificate has the same identity and a new thumbprint. Only a cluster admin may change the certificates of cluster
+admins. The commands check that themselves, so a proposer whose state is out of date cannot overlook one.
 
-Nodes publish only fingerprints, so no key enters the log. PROTOCOL.md has the steps of a renewal.
+Nodes publish only the fingerprints of their own certificates, so no key enters the log. PROTOCOL.md has the steps by
+which they renew them.
 """
 
 from __future__ import annotations
@@ -20,7 +23,7 @@ CLUSTER_CLEARANCES = ("ClusterAdmin", "ClusterNode")
 
 
 def put(view: View, fields: Fields, index: int) -> None:
-    """Register a certificate in the place of the one with its identity. fields: registration, by_cluster_admin."""
+    """Register a certificate, replacing any with the same identity. fields: registration, by_cluster_admin."""
     registration = fields["registration"]
     key = PREFIX + registration["identity"]
     earlier = view.get("cluster", key)
@@ -31,14 +34,14 @@ def put(view: View, fields: Fields, index: int) -> None:
 
 
 def renewed(view: View, fields: Fields, index: int) -> None:
-    """A client has shown a renewal. fields: identity, thumbprint."""
+    """Record the thumbprint of a renewed certificate that a client has presented. fields: identity, thumbprint."""
     key = PREFIX + fields["identity"]
     if known := view.get("cluster", key):
         view.put("cluster", key, _with_renewals(known, [fields["thumbprint"], *known["renewals"]]))
 
 
 def edit(view: View, fields: Fields, index: int) -> None:
-    """fields: thumbprint, rights, by_cluster_admin."""
+    """Change the rights of a registered certificate. fields: thumbprint, rights, by_cluster_admin."""
     key = _key_of(view, fields["thumbprint"])
     if key is None:
         raise InvalidArgument(f"the cluster has no certificate with the thumbprint '{fields['thumbprint']}'")
@@ -49,7 +52,7 @@ def edit(view: View, fields: Fields, index: int) -> None:
 
 
 def delete(view: View, fields: Fields, index: int) -> None:
-    """fields: thumbprint, by_cluster_admin. A certificate that is not there is no error."""
+    """Remove a registered certificate, if it exists. fields: thumbprint, by_cluster_admin."""
     key = _key_of(view, fields["thumbprint"])
     if key is not None:
         check_clearance(fields, view.get("cluster", key))
@@ -57,7 +60,10 @@ def delete(view: View, fields: Fields, index: int) -> None:
 
 
 def forget_database(view: View, database: str, prefix: str) -> None:
-    """Take a database out of the permissions under a key prefix, which would else reach the next one of its name."""
+    """Remove a deleted database from the permissions of the certificates or tokens under a key prefix.
+
+    Otherwise those permissions would apply to the next database of the same name.
+    """
     for key in view.keys("cluster", prefix):
         known = view.get("cluster", key)
         rights = known["rights"]
@@ -92,10 +98,12 @@ KEY = "node_certificates"  # of the table `cluster`: {raft id as text: {serving,
 
 
 def publish(view: View, fields: Fields, index: int) -> None:
-    """What a node shows, and which certificates of others it knows.
+    """Record the fingerprints of a node's own certificates, and of those that it trusts.
 
-    fields: node; serving, known, trusts. For a certificate that is new to the cluster also followers, the nodes that
-    are to take it if they shared the one before, and for_all: they are to take it anyway.
+    fields: node; serving, the certificate that it shows to clients; known, the one that it shows to nodes; trusts.
+
+    A certificate that is new to the cluster comes with two more fields. `followers` are the nodes that should adopt it
+    if they shared the previous one, and with `for_all` they adopt it in any case. Their `wanted` is set to it.
     """
     nodes = view.get(*topology.KEY)
     entries = {

@@ -1,4 +1,8 @@
-"""Commands that put and delete compare-exchange values, and remove those that have expired."""
+"""Commands that put and delete compare-exchange values, and remove those that have expired.
+
+`model/compare_exchange.py` explains these values. A *place* is a value's key in the table VALUES, which consists of its
+database's id and its own key in lower case.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +24,15 @@ from pynori.errors import LimitExceeded
 
 
 def put_forever(view: View, fields: Fields, index: int) -> ExchangeOutcome:
-    """As `put`, of an earlier version: the value never expires."""
+    """Apply version 1 of `put`, whose values never expire."""
     return put(view, {**fields, "expires": 0}, index)
 
 
 def put(view: View, fields: Fields, index: int) -> ExchangeOutcome:
-    """fields: database, key, index (expected), value (JSON text), expires (ticks; 0: never)."""
+    """Store a value if the present one has the expected raft index, or if that is 0 and there is none.
+
+    fields: database; key; index, the expected one; value, as JSON text; expires, in ticks, or 0 for never.
+    """
     place = value_place(view.record(fields["database"]), fields["key"])
     current = find(view, place)
     if (current.index if current else 0) != fields["index"]:
@@ -35,7 +42,7 @@ def put(view: View, fields: Fields, index: int) -> ExchangeOutcome:
 
 
 def delete(view: View, fields: Fields, index: int) -> ExchangeOutcome:
-    """fields: database, key, index (expected). Nothing to delete is a success."""
+    """Delete a value if it has the expected raft index. A missing one is a success. fields: database, key, index."""
     place = value_place(view.record(fields["database"]), fields["key"])
     current = find(view, place)
     if current is None:
@@ -51,7 +58,7 @@ def _refused(current: StoredValue | None) -> ExchangeOutcome:
 
 
 def expire(view: View, fields: Fields, index: int) -> int:
-    """Remove values that have expired, the oldest first. fields: until (ticks), count_max. Returns how many went."""
+    """Remove expired values, the oldest first, and return their number. fields: until (ticks), count_max."""
     count = 0
     for key in view.first_keys(EXPIRY, "", fields["count_max"]):
         expires, place = expiring(key)
@@ -76,7 +83,7 @@ def find(view: View, place: str) -> StoredValue | None:
 
 
 def store(view: View, place: str, value: StoredValue) -> None:
-    """Put a value in the place of the one that is there, if any. Raises: LimitExceeded."""
+    """Add or replace the value at a place, and update the count and the expiry table. Raises: LimitExceeded."""
     if len(value.value) > limits.COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX:
         raise LimitExceeded(
             f"the value of '{value.key}' must have at most "
@@ -100,7 +107,7 @@ def remove(view: View, place: str) -> None:
 
 
 def forget_expiry(view: View, place: str) -> None:
-    """The value at a place is about to go, or to be another one: nothing expires there."""
+    """Remove the expiry entry of the value at a place, which is about to be deleted or replaced."""
     current = find(view, place)
     if current is not None and current.expires:
         view.delete(EXPIRY, expiry_place(current.expires, place))

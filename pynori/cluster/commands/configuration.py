@@ -1,7 +1,7 @@
-"""Commands about the client configuration of all databases, and about analyzers and sorters of one database or of all.
+"""Commands about the server-wide client configuration, and about analyzers and sorters of one database or of all.
 
-A definition of an analyzer or sorter is `{"Name": ..., "Code": ...}`. Whoever proposes a definition checks its code,
-since a log is applied without the parts that understand it. Names are told apart without their case.
+A *definition* of an analyzer or sorter is `{"Name": ..., "Code": ...}`. The proposer validates its code, because the
+state machine cannot use the modules that understand it. Names are case-insensitive.
 """
 
 from __future__ import annotations
@@ -18,15 +18,15 @@ KINDS = ("Analyzers", "Sorters")  # properties of the record; in lower case keys
 
 
 def put_client_configuration(view: View, fields: Fields, index: int) -> None:
-    """The server-wide client configuration. fields: configuration, None to remove."""
-    # The etag stays when the configuration goes: clients that hold the old one must see that it has moved.
+    """Set the server-wide client configuration. fields: configuration, or None to remove it."""
+    # An etag is stored even for a removal, so that clients which hold the old configuration notice the change.
     configuration = fields["configuration"]
     value = None if configuration is None else {**configuration, "Etag": index}
     view.put("cluster", "client_configuration", {"Etag": index, "Configuration": value})
 
 
 def put_definitions(view: View, fields: Fields, index: int) -> None:
-    """fields: kind, database (None: all), definitions: a list."""
+    """Add or replace analyzers or sorters. fields: kind; database, or None for server-wide ones; definitions."""
     known = dict(_known(view, fields))
     for each in fields["definitions"]:
         earlier = find_name(known, each["Name"])
@@ -41,7 +41,7 @@ def put_definitions(view: View, fields: Fields, index: int) -> None:
 
 
 def delete_definition(view: View, fields: Fields, index: int) -> bool:
-    """fields: kind, database (None: all), name. Returns whether there was one."""
+    """Delete an analyzer or sorter, and return whether it existed. fields: kind, database (or None), name."""
     known = dict(_known(view, fields))
     name = find_name(known, fields["name"])
     if name is None:

@@ -1,7 +1,11 @@
 """Commands that create, change and delete databases: their records, and the nodes that have instances of them.
 
-A deleted database may have many values and transactions, so they are removed in steps. The table `purging` holds the
-ids of the groups whose values are still to be removed.
+A database's *group* is the set of its instances, and its *topology* says on which nodes they are. The topology's
+*stamp* is the raft index of its last change. Commands only change the state. They leave notes for the nodes, which then
+create or remove the files (`instance_files.py`).
+
+A deleted database may have many compare-exchange values and transactions, so those are removed in steps, by `purge`.
+The table `purging` holds the ids of the groups that still have some.
 """
 
 from __future__ import annotations
@@ -32,16 +36,20 @@ from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftCon
 
 
 def create_alone(view: View, fields: Fields, index: int) -> None:
-    """A database of one instance. fields: record, complete but for the stamp of its topology."""
+    """Create a database with one instance (version 1). fields: record, complete except for its topology's stamp."""
     record = new_record(view, fields)
     view.put_record(with_stamped(record, Topology.of_record(record), index), index)
     view.put("creating", record["DatabaseName"].lower(), True)
-    # A deletion of an earlier database of this name has ended before this; its note must not meet the new one.
+    # Any deletion of an earlier database of this name has finished. Its note must not apply to the new one.
     view.delete("deleting", record["DatabaseName"].lower())
 
 
 def create(view: View, fields: Fields, index: int) -> None:
-    """fields: record, its members those that the client has named; factor; candidates, away: see `place`."""
+    """Create a database, and choose its nodes.
+
+    fields: record, whose members are the nodes that the client has named; factor, candidates and away, which are the
+    arguments of `database_topology.place`.
+    """
     record = backups.with_server_wide(view, new_record(view, fields))
     asked = Topology.of_record(record)
     check_nodes(view, asked.members)
@@ -54,6 +62,7 @@ def create(view: View, fields: Fields, index: int) -> None:
 
 
 def new_record(view: View, fields: Fields) -> Record:
+    """Return the record in a command's fields. Raise AlreadyExists or LimitExceeded if it cannot be added."""
     record: Record = fields["record"]
     if view.get("records", record["DatabaseName"].lower()) is not None or view.groups(record["DatabaseName"]):
         raise AlreadyExists(f"Database '{record['DatabaseName']}' already exists!")
@@ -63,13 +72,13 @@ def new_record(view: View, fields: Fields) -> Record:
 
 
 def check_nodes(view: View, tags: Iterable[str]) -> None:
-    """Raises: InvalidArgument. An instance on no node would be waited for in vain."""
+    """Raise InvalidArgument if a tag is not that of a node, since an instance there would never be created."""
     for tag in _strangers(view, tags):
         raise InvalidArgument(f"node '{tag}' is not in the cluster, so it cannot hold the database")
 
 
 def _strangers(view: View, tags: Iterable[str]) -> list[str]:
-    """Those that are none of the cluster's nodes: one may have left since somebody looked."""
+    """Return those of the tags that belong to no node. A node may have left since the command was proposed."""
     known = view.get(*topology.KEY)
     return [] if known is None else [tag for tag in tags if tag not in topology.nodes(known)]
 
@@ -83,7 +92,10 @@ def with_stamped(record: Mapping[str, Any], changed: Topology, index: int) -> Re
 
 
 def update(view: View, fields: Fields, index: int) -> None:
-    """fields: name, record, expected_index: the record's Etag when it was read."""
+    """Replace a database's record, or raise RaftConcurrency if it has changed since the proposer read it.
+
+    fields: name; record; expected_index, the record's Etag when it was read.
+    """
     current = view.record(fields["name"])
     if current["Etag"] != fields["expected_index"]:
         raise RaftConcurrency(
@@ -101,7 +113,10 @@ def update(view: View, fields: Fields, index: int) -> None:
 
 
 def change_topology(view: View, fields: Fields, index: int) -> None:
-    """fields: name, topology, expected_index: the raft index in the stamp of the topology when it was read."""
+    """Replace a database's topology, or raise RaftConcurrency if it has changed since the proposer read it.
+
+    fields: name; topology; expected_index, the topology's stamp when it was read.
+    """
     record = view.record(fields["name"])
     stamp = Topology.of_record(record).stamp
     if stamp != fields["expected_index"]:
@@ -113,7 +128,11 @@ def change_topology(view: View, fields: Fields, index: int) -> None:
 
 
 def put_topology(view: View, record: Record, changed: Topology, index: int) -> None:
-    """Give a database another topology. New instances have files to make; those that are gone have none to make."""
+    """Store a changed topology, and update what depends on its instances.
+
+    That is the note of the files to be created, the rolling deployments of indexes, and the cluster-wide transactions
+    that are kept until all instances have applied them.
+    """
     before, after = instances(record), changed.instances
     fresh = [tag for tag in after if tag not in before]
     check_nodes(view, fresh)
@@ -129,7 +148,7 @@ def put_topology(view: View, record: Record, changed: Topology, index: int) -> N
 
 
 def delete_alone(view: View, fields: Fields, index: int) -> bool:
-    """fields: name, hard: remove the files too. Returns whether there was a database."""
+    """Delete a database (version 1), and return whether it existed. fields: name; hard, to remove the files too."""
     record = view.get("records", fields["name"].lower())
     if record is None:
         return False
@@ -141,10 +160,10 @@ def delete_alone(view: View, fields: Fields, index: int) -> bool:
 
 
 def delete(view: View, fields: Fields, index: int) -> bool:
-    """Delete the instances on some nodes, and with the last instance the database.
+    """Delete the instances on some nodes, and with the last one the database. Return whether there was any.
 
-    fields: name, nodes (null: all), hard: remove the files too, but on the nodes `spared`; keeps_permissions, which
-    may be missing. Returns whether there was an instance to delete.
+    fields: name; nodes, or None for all; hard, to remove the files too, except on the nodes in `spared`;
+    keeps_permissions, which may be missing.
     """
     record = view.get("records", fields["name"].lower())
     if record is None:
@@ -167,7 +186,10 @@ def delete(view: View, fields: Fields, index: int) -> bool:
 
 
 def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
-    """A node has left the cluster. Its instances go, and so do the databases that only it had. Its files stay."""
+    """Remove the instances of a node that has left the cluster, and the databases that only it had.
+
+    Its files stay. With `shrinks`, the replication factors are lowered.
+    """
     for key in view.keys("records"):
         record = view.get("records", key)
         if tag not in instances(record):
@@ -180,7 +202,7 @@ def forget_node(view: View, tag: str, index: int, shrinks: bool) -> None:
 
 
 def _forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:
-    """Remove a group. What the shards of a database share goes with the last of them."""
+    """Remove a group from the state. What the shards of a database share is removed with the last of them."""
     key = record["DatabaseName"].lower()
     view.delete("records", key)
     view.delete("creating", key)
@@ -200,7 +222,7 @@ def _forget_database(view: View, record: Record, keeps_permissions: bool = False
 
 
 def _start_purge(view: View, record: Mapping[str, Any]) -> None:
-    """A database goes. What lies in large tables follows with the command `purge`."""
+    """Delete a database's counters, and mark it for `purge` if it has anything in the large tables."""
     group = values_id(record)
     if view.get("compare_exchange_counts", group) or view.get("cluster_transactions", group):
         view.put("purging", group, True)
@@ -210,7 +232,7 @@ def _start_purge(view: View, record: Mapping[str, Any]) -> None:
 
 
 def purge(view: View, fields: Fields, index: int) -> bool:
-    """Remove some of what a group that is gone has left. fields: group. Returns whether that was all."""
+    """Remove some of the values and transactions of a deleted group. Return whether that was all. fields: group."""
     group: str = fields["group"]
     left = limits.COMPARE_EXCHANGE_PURGE_STEP
     for table in (VALUES, TRANSACTIONS):

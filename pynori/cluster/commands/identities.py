@@ -1,4 +1,4 @@
-"""Commands about identities: numbers under a name, each given once in a database."""
+"""Commands about identities: the named counters of a database from which ids such as `users/7` are generated."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pynori.errors import InvalidArgument, LimitExceeded
 
 
 def take(view: View, fields: Fields, index: int) -> int:
-    """fields: database, name, count. Returns the first of `count` values in a row."""
+    """Reserve `count` consecutive values of an identity, and return the first. fields: database, name, count."""
     count = fields["count"]
     if not 1 <= count <= limits.IDENTITY_COUNT_MAX:
         raise LimitExceeded(
@@ -22,7 +22,10 @@ def take(view: View, fields: Fields, index: int) -> int:
 
 
 def seed(view: View, fields: Fields, index: int) -> int:
-    """fields: database, name, value, force: also downwards. Returns the value that holds now."""
+    """Set the last value of an identity, and return the value that it has afterwards.
+
+    fields: database; name; value; force, without which the identity is never lowered.
+    """
     key = _key(view, fields)
     current = view.get("identities", key)
     if current is not None and current >= fields["value"] and not fields["force"]:
@@ -32,12 +35,13 @@ def seed(view: View, fields: Fields, index: int) -> int:
 
 
 def _key(view: View, fields: Fields) -> str:
+    """Return an identity's key in the table `identities`. Raise DatabaseDoesNotExist if its database is missing."""
     view.record(fields["database"])
     return f"{plain_name(fields['database']).lower()}/{_spelling(fields['name'])}"
 
 
 def _spelling(name: str) -> str:
-    """The one spelling of an identity's name: lower case and a bar at its end; "users" and "Users|" are the same."""
+    """Normalize an identity's name to lower case with a final "|", so that "users" and "Users|" are the same."""
     plain = name.removesuffix("|").lower()
     if not plain or len(plain.encode("utf-8")) > limits.IDENTITY_NAME_SIZE_BYTES_MAX:
         raise InvalidArgument(

@@ -1,8 +1,10 @@
 """Commands that change the indexes of a database's record: `Indexes`, `AutoIndexes`, `IndexesHistory`.
 
-Whoever proposes a definition completes it to one form. Equal definitions are equal values here, so putting one again
-changes nothing. The command obeys lock modes when it is applied, since two nodes may propose at the same time. Names of
-indexes are told apart without their case and keep their first spelling.
+The proposer normalizes a definition, so equal definitions are equal values here, and putting one again changes nothing.
+Lock modes are checked when the command is applied, since two nodes may propose at the same time. Names of indexes are
+case-insensitive, and keep their first spelling.
+
+In a *rolling deployment*, the Members build a new index one after another. `RollingIndexes` tracks whose turn it is.
 """
 
 from __future__ import annotations
@@ -32,7 +34,10 @@ PLAIN_FIELDS = ("LockMode", "Priority", "State")
 
 
 def put(view: View, fields: Fields, index: int) -> bool:
-    """fields: database, definition, source (who deployed it), created_at. Returns whether anything changed."""
+    """Add or replace an index, subject to its lock mode, and return whether anything changed.
+
+    fields: database; definition; source, who deployed it; created_at.
+    """
     record = dict(view.record(fields["database"]))
     definition: Mapping[str, Any] = fields["definition"]
     known = find_name(record["Indexes"], definition["Name"])
@@ -67,23 +72,23 @@ def put(view: View, fields: Fields, index: int) -> bool:
 
 
 def put_together(view: View, fields: Fields, index: int) -> bool:
-    """All of them or none. fields: database, definitions, source, created_at. Returns whether anything changed.
+    """Add or replace several indexes atomically, and return whether anything changed.
 
-    For a sharded database the fields may also have CORRECTIONS.
+    fields: database, definitions, source, created_at. For a sharded database they may also have CORRECTIONS.
     """
     changed = False
     for definition in fields["definitions"]:
         known = find_name(view.record(fields["database"])["Indexes"], definition["Name"])
         current = {} if known is None else view.record(fields["database"])["Indexes"][known]
         kept = {"Name": known, **{name: current.get(name) for name in PLAIN_FIELDS}}
-        # A lock refuses changes; clients deploy what there is at each start.
+        # Clients deploy their indexes at each start, so an unchanged definition of a locked index is not an error.
         if current.get("LockMode") != "LockedError" or current != {**definition, **kept}:
             changed = put(view, {**fields, "definition": definition}, index) or changed
     return changed
 
 
 def put_auto(view: View, fields: Fields, index: int) -> bool:
-    """fields: database, definition. Returns whether it is new."""
+    """Add an auto-index, and return whether it is new. fields: database, definition."""
     record = dict(view.record(fields["database"]))
     definition = fields["definition"]
     if find_name(record["AutoIndexes"], definition["Name"]) is not None:
@@ -120,9 +125,9 @@ def delete_always(view: View, fields: Fields, index: int) -> bool:
 
 
 def finish_rolling(view: View, fields: Fields, index: int) -> bool:
-    """A node has caught up with a rolling deployment; the next one begins. fields: database, name, node, finished_at.
+    """Record that a node has finished its turn in a rolling deployment, and start the next node.
 
-    Returns whether that changed anything.
+    Returns whether that changed anything. fields: database, name, node, finished_at.
     """
     record = dict(view.record(fields["database"]))
     name = find_name(record["RollingIndexes"], fields["name"])
@@ -143,7 +148,7 @@ def finish_rolling(view: View, fields: Fields, index: int) -> bool:
 
 
 def release_nodes(record: Mapping[str, Any], members: list[str], index: int) -> dict[str, Any]:
-    """The record without nodes in its rolling deployments that are members no more, so that nobody waits for them."""
+    """Return a record whose rolling deployments no longer wait for nodes that are not among `members`."""
     rolling = {}
     for name, deployment in record["RollingIndexes"].items():
         nodes = {node: each for node, each in deployment["ActiveDeployments"].items() if node in members}
@@ -156,7 +161,7 @@ def release_nodes(record: Mapping[str, Any], members: list[str], index: int) -> 
 
 
 def _deployment(record: Mapping[str, Any], now: str, index: int) -> dict[str, Any]:
-    """One node after the other builds the index."""
+    """Return a new rolling deployment, in which the first Member is running and the others are pending."""
     nodes = {
         node: {
             "State": "Pending" if number else "Running",
@@ -170,7 +175,10 @@ def _deployment(record: Mapping[str, Any], now: str, index: int) -> dict[str, An
 
 
 def set_property(view: View, fields: Fields, index: int) -> bool:
-    """fields: database, names, property (of PLAIN_FIELDS), value. Returns whether anything changed."""
+    """Set one of PLAIN_FIELDS in some indexes, and return whether anything changed.
+
+    fields: database, names, property, value.
+    """
     record = dict(view.record(fields["database"]))
     assert fields["property"] in PLAIN_FIELDS
     changed = False
@@ -190,7 +198,7 @@ def set_property(view: View, fields: Fields, index: int) -> bool:
 
 
 def _check_output(record: Mapping[str, Any], name: str, definition: Mapping[str, Any]) -> None:
-    """Two indexes must not write into one collection."""
+    """Raise OperationFailed if another index already writes its results to this index's output collection."""
     collection = definition["OutputReduceToCollection"]
     if collection is None:
         return

@@ -1,7 +1,8 @@
-"""Notes of the files that nodes have still to make for new instances of databases, and to remove for deleted ones.
+"""Tracks which nodes still have to create the files of new database instances, or remove those of deleted ones.
 
-Other commands write the notes. Each node makes or removes its own files, and says so with a command of this module. The
-notes lie in the tables `creating` and `deleting`, by the name of the database in lower case.
+Commands cannot touch files. A command that adds or deletes an instance therefore leaves a *note* in the table
+`creating` or `deleting`, under the database's name in lower case. Each node creates or removes its own files, and then
+clears its part of the note with a command of this module.
 """
 
 from __future__ import annotations
@@ -14,16 +15,16 @@ from pynori.cluster.model.records import group_id, instances
 
 
 def unmade(note: Any, record: Mapping[str, Any]) -> list[str]:
-    """The nodes that have still to make files; note: of the table `creating`, or None."""
+    """Return the nodes that still have to create files. `note` is a value of the table `creating`, or None."""
     if note is None:
         return []
-    return instances(record) if note is True else list(note["nodes"])  # true: of an earlier version
+    return instances(record) if note is True else list(note["nodes"])  # Earlier versions stored True for all.
 
 
 def unremoved(note: Mapping[str, Any] | None) -> dict[str, int]:
-    """The nodes that have still to remove files, each with the raft index of the deletion; 0: of an earlier version.
+    """Return the nodes that still have to remove files. `note` is a value of the table `deleting`, or None.
 
-    note: of the table `deleting`, or None.
+    Each has the raft index of the deletion, or 0 if an earlier version wrote the note.
     """
     nodes = {} if note is None else note.get("nodes", {})
     return dict.fromkeys(nodes, 0) if isinstance(nodes, list) else dict(nodes)
@@ -33,24 +34,24 @@ def unremoved(note: Mapping[str, Any] | None) -> dict[str, int]:
 
 
 def database_made(view: View, fields: Fields, index: int) -> None:
-    """The files of a new database with one instance are there. fields: name."""
+    """Record that the files of a new database with one instance exist (version 1). fields: name."""
     view.delete("creating", fields["name"].lower())
 
 
 def instance_made(view: View, fields: Fields, index: int) -> None:
-    """The files of a new instance are there. fields: name, group, node."""
+    """Record that a node has created the files of its new instance. fields: name, group, node."""
     record = view.get("records", fields["name"].lower())
     if record is not None and group_id(record) == fields["group"]:
         forget_unmade(view, record, [fields["node"]])
 
 
 def database_removed(view: View, fields: Fields, index: int) -> None:
-    """The files of a deleted database with one instance are gone. fields: name."""
+    """Record that the files of a deleted database with one instance are gone (version 1). fields: name."""
     view.delete("deleting", fields["name"].lower())
 
 
 def instance_removed(view: View, fields: Fields, index: int) -> None:
-    """The files of a deleted instance are gone. fields: name, node, deletion: the raft index in the note."""
+    """Record that a node has removed the files of an instance. fields: name, node, deletion (its raft index)."""
     key = fields["name"].lower()
     if unremoved(view.get("deleting", key)).get(fields["node"]) == fields["deletion"]:
         _forget_unremoved(view, key, fields["node"])
@@ -60,13 +61,13 @@ def instance_removed(view: View, fields: Fields, index: int) -> None:
 
 
 def note_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None:
-    """These nodes have files to make, beside those that have already."""
+    """Add nodes to those that have to create files for a database."""
     key = record["DatabaseName"].lower()
     view.put("creating", key, {"nodes": [*unmade(view.get("creating", key), record), *nodes]})
 
 
 def forget_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> None:
-    """These nodes have no files to make any more."""
+    """Remove nodes from those that have to create files for a database."""
     key = record["DatabaseName"].lower()
     left = [tag for tag in unmade(view.get("creating", key), record) if tag not in nodes]
     if left:
@@ -78,9 +79,9 @@ def forget_unmade(view: View, record: Mapping[str, Any], nodes: list[str]) -> No
 def note_unremoved(
     view: View, record: Mapping[str, Any], nodes: Iterable[str], index: int, covered: Mapping[str, str]
 ) -> None:
-    """These nodes have files to remove, beside those that have already.
+    """Add nodes to those that have to remove the files of a database.
 
-    covered: change vectors by node, for files that go only if they hold nothing beyond the vector.
+    A node that has a change vector in `covered` removes its files only if they hold no write beyond that vector.
     """
     key = record["DatabaseName"].lower()
     note = view.get("deleting", key) or {"name": record["DatabaseName"]}
@@ -91,7 +92,7 @@ def note_unremoved(
 
 
 def forget_node(view: View, tag: str) -> None:
-    """A node has left the cluster. What it has still to remove is its own."""
+    """Drop the pending removals of a node that has left the cluster."""
     for key in view.keys("deleting"):
         _forget_unremoved(view, key, tag)
 

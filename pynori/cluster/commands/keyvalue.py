@@ -1,8 +1,11 @@
 """Commands of the key-value service: its nodes, the first use of shards, plans, moves and snapshot schedules.
 
-A shard is founded here, once, so that two nodes never give it different first members. It moves in numbered steps:
-`move` sets a goal, the shard's leader brings its Raft group there, and `moved` records that. Until then every node
-that the steps have named stays among the holders, because it may still be a voter.
+The *plan* says on which nodes each shard should be. At its first use a shard is *founded*: `start` records its first
+voters, once, so that two nodes never give it different ones.
+
+A shard moves in numbered *steps*. `move` sets a *goal*, the voters that it should have. The shard's leader changes its
+Raft group accordingly, and `moved` records that. Until then, every node that the steps have named stays among the
+*holders*, because it may still be a voter.
 
 Commands that many nodes send at once skip what is outdated instead of failing.
 """
@@ -35,7 +38,7 @@ from pynori.errors import InvalidArgument, LimitExceeded, OperationFailed, RaftC
 
 
 def register(view: View, fields: Fields, index: int) -> None:
-    """A node tells its settings. fields: id, name, address ("": it no longer runs the service), zone."""
+    """Record a node's settings. fields: id, name, address ("" if it no longer runs the service), zone."""
     nodes = _members(view)
     if fields["name"] and any(each["name"] == fields["name"] for id, each in nodes.items() if id != fields["id"]):
         raise OperationFailed(f"another node of the cluster has the name '{fields['name']}' (NodeId)")
@@ -45,7 +48,10 @@ def register(view: View, fields: Fields, index: int) -> None:
 
 
 def set_states(view: View, fields: Fields, index: int) -> None:
-    """fields: states, a list of [raft id, state]; term, in which the proposer led the cluster."""
+    """Record which nodes are alive, suspect, failed or lost.
+
+    fields: states, a list of [raft id, state]; term, in which the proposer led the cluster.
+    """
     _check_term(view, fields)
     nodes = _members(view)
     for node_id, state in fields["states"]:
@@ -55,7 +61,7 @@ def set_states(view: View, fields: Fields, index: int) -> None:
 
 
 def leave(view: View, fields: Fields, index: int) -> None:
-    """A node is to be drained and removed, or is to stay after all. fields: id, leaving."""
+    """Mark a node as one that is to be drained and removed, or take that mark off. fields: id, leaving."""
     nodes = _members(view)
     if fields["id"] not in nodes:
         return
@@ -66,7 +72,10 @@ def leave(view: View, fields: Fields, index: int) -> None:
 
 
 def start(view: View, fields: Fields, index: int) -> None:
-    """Found shards where the plan has them. fields: shards; layout and plan, which count only at the first use."""
+    """Found shards on the nodes that the plan gives them.
+
+    fields: shards; layout and plan, which are stored only at the very first use of the service.
+    """
     if view.get("cluster", LAYOUT) is None:
         view.put("cluster", LAYOUT, {**fields["layout"], "etag": index})
         view.put("cluster", PLAN, {**fields["plan"], "etag": index})
@@ -99,9 +108,10 @@ def raise_terms(view: View, fields: Fields, index: int) -> None:
 
 
 def revive(view: View, fields: Fields, index: int) -> None:
-    """Found stranded shards again, on their last holder or else empty on another node. fields: shards; least_term.
+    """Found *stranded* shards again, which have lost their majority to forced removals. fields: shards; least_term.
 
-    Replicas with a term below `least_term` are of the old group; `keyvalue/reforming.py` converts or deletes them.
+    Each is founded on its last holder, or else empty on another node. Replicas with a term below `least_term` belong to
+    the old group, and `keyvalue/reforming.py` converts or deletes them.
     """
     plan, nodes = view.get("cluster", PLAN), _members(view)
     if "least_term" in fields:
@@ -126,7 +136,7 @@ def note_loss(view: View, fields: Fields, index: int) -> None:
 
 
 def put_plan(view: View, fields: Fields, index: int) -> None:
-    """fields: plan; etag, of the plan that it was made from."""
+    """Replace the plan, unless it has changed since it was read. fields: plan; etag, that of the plan that was read."""
     if view.get("cluster", PLAN)["etag"] != fields["etag"]:
         raise RaftConcurrency("the placement of the shards has changed meanwhile")
     view.put("cluster", PLAN, {**fields["plan"], "etag": index})
@@ -156,7 +166,7 @@ def move(view: View, fields: Fields, index: int) -> None:
 
 
 def moved(view: View, fields: Fields, index: int) -> None:
-    """The voters of a shard are those of a step's goal, and it has no learners. fields: shard, step."""
+    """Record that a shard's voters are the goal of its step, and that it has no learners. fields: shard, step."""
     known = view.get("cluster", shard_key(fields["shard"]))
     goal = known["goal"]
     if known["step"] == fields["step"] and goal is not None:
@@ -165,7 +175,7 @@ def moved(view: View, fields: Fields, index: int) -> None:
 
 
 def lead(view: View, fields: Fields, index: int) -> None:
-    """A node leads shards. fields: id; shards, a list of [shard, term]."""
+    """Record a node as the leader of shards, unless a later term is known. fields: id; shards, as [shard, term]."""
     for shard, term in fields["shards"]:
         known = view.get("cluster", shard_key(shard))
         if term > known["term"]:
@@ -173,7 +183,10 @@ def lead(view: View, fields: Fields, index: int) -> None:
 
 
 def put_schedule(view: View, fields: Fields, index: int) -> bool:
-    """fields: name; task, None to delete. Returns whether there was one. A replaced task keeps its id and status."""
+    """Add, replace or delete a snapshot schedule, and return whether it existed.
+
+    fields: name; task, or None to delete it. A replaced schedule keeps its id and status.
+    """
     schedules = dict(view.get("cluster", SCHEDULES) or {})
     earlier = schedules.pop(fields["name"], None)
     if fields["task"] is not None:
@@ -185,7 +198,7 @@ def put_schedule(view: View, fields: Fields, index: int) -> bool:
 
 
 def put_status(view: View, fields: Fields, index: int) -> None:
-    """fields: name, id: of a schedule; status: the fields of its status that change."""
+    """Update the status of a snapshot schedule. fields: name and id of the schedule; status, the changed fields."""
     schedules = view.get("cluster", SCHEDULES) or {}
     known = schedules.get(fields["name"])
     if known is None or known["id"] != fields["id"]:
@@ -200,7 +213,7 @@ def _check_term(view: View, fields: Fields) -> None:
 
 
 def _members(view: View) -> dict[int, Value]:
-    """Copies, which may be changed."""
+    """Return copies of the entries of the service's nodes, by raft id. The caller may change them."""
     table: dict[str, Any] = {topology.KEY[1]: view.get(*topology.KEY), NODES: view.get("cluster", NODES) or {}}
     return members(table)
 

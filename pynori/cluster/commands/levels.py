@@ -1,6 +1,8 @@
 """The features that older versions lack, each with the level that a node needs for it.
 
-The state records the highest level of the log's entries, so that no node of an earlier level is added.
+A node's *level* is a number that says which commands its version can apply. A node stops at a command that it does not
+know, so the proposer of a feature first checks the levels of all nodes. The state also records the highest level that
+an entry of the log has needed, so that no node of a lower level is added later.
 """
 
 from __future__ import annotations

@@ -11,7 +11,7 @@ from pynori.errors import RaftConcurrency
 
 
 def bootstrap(view: View, fields: Fields, index: int) -> None:
-    """The first command of a new cluster. fields: topology_id, topology."""
+    """Create a new cluster. This is its first command. fields: topology_id, topology."""
     if view.get("cluster", "identity") is not None:
         raise RaftConcurrency("the cluster already exists")
     view.put("cluster", "identity", {"topology_id": fields["topology_id"]})
@@ -19,7 +19,7 @@ def bootstrap(view: View, fields: Fields, index: int) -> None:
 
 
 def put_node(view: View, fields: Fields, index: int) -> None:
-    """What the others know of a node of the cluster. fields: tag, node."""
+    """Replace a node's entry in the topology. An unknown tag is ignored. fields: tag, node."""
     known = view.get(*topology.KEY)
     if fields["tag"] in known["nodes"]:
         nodes = {**known["nodes"], fields["tag"]: fields["node"]}
@@ -27,7 +27,10 @@ def put_node(view: View, fields: Fields, index: int) -> None:
 
 
 def check_membership(view: View, change: MembershipChange) -> None:
-    """Raise OperationFailed if the guard of a change does not hold any more. Raft's membership then stays as it is."""
+    """Raise OperationFailed if a membership change is no longer safe. Raft's membership then stays as it is.
+
+    A joining node must have the cluster's level. A removal or demotion must still satisfy its `topology.Guard`.
+    """
     if (newcomer := topology.newcomer_of(change)) is not None:
         levels.check_newcomer(view.get("cluster", levels.KEY) or 0, *newcomer)
     if (guarded := topology.guard_of(change)) is not None:
@@ -38,7 +41,10 @@ def check_membership(view: View, change: MembershipChange) -> None:
 
 
 def change_membership(view: View, change: MembershipChange, index: int) -> None:
-    """Bring the state in line with a change of Raft's membership, which has an entry of its own and is no command."""
+    """Update the topology and the databases for a change of Raft's membership.
+
+    Such a change is a log entry of its own kind, not a command. Its context carries what the topology needs.
+    """
     if not change.context:
         return
     changed, leaving = topology.changed(view.get(*topology.KEY), change, index)

@@ -1,7 +1,7 @@
-"""The rules under which an instance or a node leaves: no last complete copy goes, and a majority stays alive.
+"""The checks for removing an instance or a node: a complete copy must stay, and a majority must stay alive.
 
-They are checked when the entry is applied, so they hold for requests that were decided at the same time on different
-nodes. Nodes below level 4 do not know them: see `levels.py`.
+They run when the entry is applied, so they hold even for requests that were decided at the same time on different
+nodes. Nodes below level 4 do not know them (see `levels.py`). `model/hand_over.py` describes the steps of a removal.
 """
 
 from __future__ import annotations
@@ -19,11 +19,19 @@ from pynori.errors import OperationFailed, RaftConcurrency
 
 
 def remove_instance(view: View, fields: Fields, index: int) -> None:
-    """Take one instance out of a group in which a complete copy stays.
+    """Remove one instance from a group in which a complete copy stays.
 
-    fields: name, node; keeper: the node that stays; expected_index: in the stamp of the topology for which the keeper's
-    writes were compared; hard: the files go, with a vector in `covered` only if they hold nothing beyond it; shrinks:
-    the replication factor follows; reason, at: for people. Raises: RaftConcurrency, OperationFailed.
+    fields:
+
+    - name and node: the instance.
+    - keeper: the node of the copy that stays.
+    - expected_index: the stamp of the topology under which the two were compared.
+    - hard: whether the files are removed. If `covered` is a change vector, they are removed only if they hold nothing
+      beyond it.
+    - shrinks: whether the replication factor is lowered.
+    - reason and at: for the list of decisions that operators see.
+
+    Raises: RaftConcurrency, OperationFailed.
     """
     record, tag, keeper = view.record(fields["name"]), fields["node"], fields["keeper"]
     known = Topology.of_record(record)
@@ -40,9 +48,10 @@ def remove_instance(view: View, fields: Fields, index: int) -> None:
 
 
 def delete_database(view: View, fields: Fields, index: int) -> bool:
-    """Delete a database because all its nodes were named, and return whether there was one. Raises: RaftConcurrency.
+    """Delete a database because a request has named all its nodes, and return whether it existed.
 
-    fields: as for `databases.delete`; expected_index: in the stamp of the topology that had just these nodes.
+    fields: as for `databases.delete`; expected_index, the stamp of the topology that had exactly those nodes. Raises
+    RaftConcurrency if the topology has changed since.
     """
     record = view.get("records", fields["name"].lower())
     if record is not None and Topology.of_record(record).stamp != fields["expected_index"]:

@@ -1,9 +1,10 @@
-"""Requests to which clients give an id: what is asked for twice under one id is done once.
+"""Makes requests idempotent: a command that a client sends twice under the same request id is applied once.
 
-A client that got no answer asks again, of any node. The command `once` wraps the command that the client wants: it
-notes index and result under the id, and gives them again for REQUESTS_WINDOW indexes. A command that was refused has
-changed nothing, and is tried anew. The large tables `requests` (by id) and `requests_order` (by index, "/" and the id)
-hold the notes.
+A client that got no response repeats its request, to any node. The command `once` wraps the actual command. It stores a
+*note* with the raft index and the result under the id, and returns those again for the next REQUESTS_WINDOW indexes. A
+command that was refused has changed nothing and leaves no note, so it is tried again.
+
+The large table `requests` holds the notes by id. `requests_order` lists them by index, so that old ones can be deleted.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ _FORGOTTEN = ("cluster", "requests_forgotten")  # the index at which old ones we
 
 
 class _Answer(msgspec.Struct, array_like=True, frozen=True):
-    """What was answered."""
+    """A stored note: the raft index of a command, and its result in one of two forms."""
 
     index: int
     outcome: ExchangeOutcome | None = None
@@ -34,7 +35,7 @@ _decode = msgspec.json.Decoder(_Answer).decode
 
 
 def check_id(request: str) -> str:
-    """The id itself when it may be one. Raises: InvalidArgument."""
+    """Return a request id unchanged, or raise InvalidArgument if it is too long."""
     if len(request.encode("utf-8", "surrogatepass")) > limits.REQUEST_ID_SIZE_BYTES_MAX:
         raise InvalidArgument(
             f"a raft-request-id must have at most {limits.REQUEST_ID_SIZE_BYTES_MAX} bytes (REQUEST_ID_SIZE_BYTES_MAX)"
@@ -43,7 +44,7 @@ def check_id(request: str) -> str:
 
 
 def recall(view: View, request: str) -> tuple[int, Any] | None:
-    """Index and result of the command that was applied under this id; None: none was, or it is long ago."""
+    """Return the index and result of the command that was applied under this id, or None if there is no note."""
     return read_note(view.get(TABLE, request))
 
 
@@ -56,7 +57,7 @@ def read_note(data: bytes | None) -> tuple[int, Any] | None:
 
 
 def remember(view: View, request: str, index: int, result: ExchangeOutcome | int | None) -> None:
-    """A command was applied under this id."""
+    """Store the note for a command that was applied under this id."""
     _forget_old(view, index)
     answer = _Answer(index, result) if isinstance(result, ExchangeOutcome) else _Answer(index, None, result)
     view.put(TABLE, request, msgspec.json.encode(answer))
@@ -64,7 +65,10 @@ def remember(view: View, request: str, index: int, result: ExchangeOutcome | int
 
 
 def _forget_old(view: View, index: int) -> None:
-    """Every REQUESTS_FORGET_STEP indexes, twice as many as can have come since: what was left is caught up with."""
+    """Delete notes that are older than REQUESTS_WINDOW, once in every REQUESTS_FORGET_STEP indexes.
+
+    Each time it may delete twice as many as can have been added since, so a backlog shrinks.
+    """
     if index - (view.get(*_FORGOTTEN) or 0) < limits.REQUESTS_FORGET_STEP:
         return
     view.put(*_FORGOTTEN, index)

@@ -1,7 +1,17 @@
 """Commands about sharded databases: their creation and deletion, and the steps of a resharding.
 
-`cluster/model/sharding.py` describes the records. A new group is given as {Buckets, Members, Id}, where Id is that of
-its topology. The proposer chooses the nodes, because an encrypted database needs its key on them first.
+Each shard is a database *group* with its own record, as `cluster/model/sharding.py` describes. A resharding replaces
+some shards, the *sources*, with new ones, the *targets*, in these steps:
+
+1. `begin` adds the targets, which clients do not see while replication fills them.
+2. `fence` makes the sources hold requests back, so that the targets can catch up completely.
+3. `switch` lets the targets serve, and *retires* the sources. The targets are now their *successors*.
+4. `release` deletes each instance of a source once the successors have all that it has.
+
+`cancel` ends a resharding before the switch. A *conversion* is the resharding of an unsharded database.
+
+A new group is given as {Buckets, Members, Id}, where Id is that of its topology. The proposer chooses the nodes,
+because an encrypted database needs its key on them first.
 """
 
 from __future__ import annotations
@@ -68,8 +78,8 @@ def add_shard(view: View, fields: Fields, index: int) -> int:
 def begin(view: View, fields: Fields, index: int) -> list[int]:
     """Add the hidden targets of a resharding, and return their numbers. An unsharded database becomes the source.
 
-    fields: database; sources, the ids of their groups; targets, new groups; bytes_per_second; at; reason;
-    for a conversion perhaps CORRECTIONS.
+    fields: database; sources, the ids of their groups; targets, the new groups; bytes_per_second; at; reason. A
+    conversion may also have CORRECTIONS.
     """
     if not view.groups(fields["database"]):
         _convert(view, view.record(fields["database"]), fields.get(CORRECTIONS, {}), index)
@@ -108,10 +118,12 @@ def fence(view: View, fields: Fields, index: int) -> None:
 
 
 def switch(view: View, fields: Fields, index: int) -> None:
-    """Let the targets serve in the place of the fenced sources.
+    """Let the targets serve in place of the fenced sources.
 
-    fields: database, id, at; fence, the raft index of the fence; members, by the name of each source
-    and target, as they were when the proposer found the targets complete; instance_ids, by the name of each source.
+    fields: database, id, at; fence, the raft index of the fence; members, by the name of each source and target, as
+    they were when the proposer found the targets complete; instance_ids, by the name of each source.
+
+    Raises RaftConcurrency if the fence or the members have changed since then.
     """
     shard_map = _resharding_map(view, fields)
     sources, targets = shard_map.sources, shard_map.targets
@@ -147,14 +159,15 @@ def cancel(view: View, fields: Fields, index: int) -> None:
 def release(view: View, fields: Fields, index: int) -> None:
     """Delete an instance of a retired group.
 
-    fields: name, group, node, instance_id; covered, a vector that its successors have.
+    fields: name, group, node and instance_id, which identify it; covered, a change vector that its successors have. Its
+    files are removed only if they hold nothing beyond that.
     """
     record = view.get("records", fields["name"].lower())
     if record is None or group_id(record) != fields["group"] or fields["node"] not in instances(record):
         return
     if sharding.state_of(record) is not State.RETIRED:
         raise OperationFailed(f"{Shard.of(record).title} is not retired, so it must stay")
-    if instance_id := fields.get("instance_id"):  # the switch has not named an instance that was cut off
+    if instance_id := fields.get("instance_id"):  # The switch did not name an instance that was unreachable.
         for successor in _map(view, fields["name"]).shards_with(Shard.of(record).buckets):
             if instance_id not in successor.lineage:
                 _extend_lineage(view, successor, [instance_id], index)
@@ -166,7 +179,10 @@ def release(view: View, fields: Fields, index: int) -> None:
 
 
 def refuse_retired(shard_map: ShardMap) -> None:
-    """A new database would not use the kept folder of a retired group, which may have writes that the others lack."""
+    """Raise OperationFailed if a database still has retired groups, so that it is not deleted with its files kept.
+
+    A new database would not use the kept folder of a retired group, which may have writes that the others lack.
+    """
     if retired := shard_map.retired:
         nodes = sorted({node for group in retired for node in group.topology.instances})
         raise OperationFailed(
@@ -176,9 +192,10 @@ def refuse_retired(shard_map: ShardMap) -> None:
 
 
 def _note_kept(view: View, settings: Mapping[str, Any], shards: Sequence[Shard] = ()) -> None:
-    """Folders of a database's shards may outlive it. No later resharding under its name may take or delete them.
+    """Record the shard numbers that a database has used, since their folders may outlive it.
 
-    shards: those whose folders a new database of its name is to use.
+    A later database of the same name continues from `NextNumber`, so no resharding takes or deletes those folders.
+    `shards` are the ones whose folders such a database is to reuse.
     """
     described = [
         {"Number": shard.number, "Buckets": shard.buckets, "Members": shard.topology.complete_copies}
@@ -191,6 +208,7 @@ def _note_kept(view: View, settings: Mapping[str, Any], shards: Sequence[Shard] 
 
 
 def _settings(view: View, record: Mapping[str, Any], least_number: int) -> dict[str, Any]:
+    """Return the `ShardedDatabase` field for a newly sharded database. It skips the numbers of kept folders."""
     name = record["DatabaseName"]
     kept = view.get("cluster", KEPT_SHARDS + name.lower())
     next_number = max(least_number, kept["NextNumber"] if kept else 0)
@@ -297,6 +315,7 @@ def _change_settings(view: View, name: str, changes: Mapping[str, Any], index: i
 
 
 def _end(view: View, shard_map: ShardMap, name: str, outcome: Mapping[str, Any], index: int) -> None:
+    """Record the outcome of the running resharding as `LastResharding`, through the record of the group `name`."""
     ended = {**(shard_map.resharding or {}), **outcome}
     _change_settings(view, name, {"Resharding": None, "LastResharding": ended}, index)
 

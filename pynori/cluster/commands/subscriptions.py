@@ -1,10 +1,13 @@
-"""Commands on the subscriptions of a database. `pynori/subscriptions/PROTOCOL.md` describes an entry.
+"""Commands on the data subscriptions of a database. `pynori/subscriptions/PROTOCOL.md` describes their entries.
 
-Each has the fields `database` and `group`, so that none reaches a later database of the same name. An embedded database
-applies the same functions to a table of its own.
+An *entry* holds a subscription's definition and its position, which is the change vector `Seen` and the `Etags` by
+instance. Its `Version` changes whenever what workers have read so far becomes invalid.
 
-Each shard of a sharded database has an entry of its own for a subscription. Only `acknowledge` is about one of them.
-The other commands change all alike, whichever shard they name.
+Every command has the fields `database` and `group`, so that none reaches a later database of the same name. An embedded
+database applies the same functions to a table of its own, with an empty `group`.
+
+Each shard of a sharded database has an entry of its own for a subscription. Only `acknowledge` concerns a single one of
+them. The other commands change all of them, whichever shard they name.
 """
 
 from __future__ import annotations
@@ -50,7 +53,7 @@ def entries_of(view: View, database: str) -> list[Entry]:
 
 
 def create(view: View, fields: Fields, index: int) -> Entry:
-    """fields: entry; its id may be 0 and its name empty. Returns it as it is stored."""
+    """Create a subscription, and return its stored entry. fields: entry, whose id may be 0 and name may be empty."""
     created = [_create_in(view, shard, index) for shard in _for_each_shard(view, fields, "entry")]
     return created[0]
 
@@ -72,7 +75,7 @@ def _create_in(view: View, fields: Fields, raft_index: int) -> Entry:
 
 
 def update(view: View, fields: Fields, index: int) -> Entry:
-    """fields: name, changes. Returns the new entry."""
+    """Change a subscription, and return its new entry. fields: name, changes."""
     shards = _for_each_shard(view, fields, "changes")
     is_new_version = any(_needs_new_version(view, shard) for shard in shards)
     updated = []
@@ -90,7 +93,10 @@ def _needs_new_version(view: View, fields: Fields) -> bool:
 
 
 def acknowledge(view: View, fields: Fields, index: int) -> None:
-    """fields: name, version, changes. A position only grows, so that of a node that was responsible earlier is safe."""
+    """Advance a subscription's position. fields: name, version, changes.
+
+    Positions are merged and only grow, so a late one from a node that was responsible earlier does no harm.
+    """
     key, entry = _find(view, fields)
     if entry["Version"] != fields["version"]:
         raise RaftConcurrency(f"the subscription '{fields['name']}' has been modified")
@@ -116,14 +122,14 @@ def _acknowledge_in_successors(view: View, retired: Shard, entry: Entry) -> None
 
 
 def drop(view: View, fields: Fields, index: int) -> None:
-    """Have the responsible node disconnect workers. fields: name; worker, "": all."""
+    """Have the responsible node disconnect a worker. fields: name; worker, or "" for all workers."""
     for shard in _for_each_shard(view, fields):
         key, entry = _find(view, shard)
         view.put(TABLE, key, {**entry, "Dropped": {"Index": index, "WorkerId": fields["worker"]}})
 
 
 def delete(view: View, fields: Fields, index: int) -> None:
-    """fields: name."""
+    """Delete a subscription, if it exists. fields: name."""
     for shard in _for_each_shard(view, fields):
         view.delete(TABLE, _key(view, shard, fields["name"]))
 
@@ -136,7 +142,8 @@ def forget_database(view: View, database: str) -> None:
 def _for_each_shard(view: View, fields: Fields, settings_field: str = "") -> list[Fields]:
     """Return the fields of a command once for each shard, or just once for an unsharded database.
 
-    settings_field: the one that may hold a position. With `is_alone` in the fields, the command is for one shard only.
+    `settings_field` names the field that may hold a position, which then has to be given for each shard in STARTS. With
+    `is_alone` in the fields, the command is for one shard only.
     """
     _key(view, fields, "")
     settings = fields.get(settings_field, {})
@@ -155,6 +162,7 @@ def _for_each_shard(view: View, fields: Fields, settings_field: str = "") -> lis
 
 
 def _key(view: View, fields: Fields, name: str) -> str:
+    """Return a subscription's key. Raise DatabaseDoesNotExist if the command is for another database of this name."""
     if fields["group"] and group_id(view.record(fields["database"])) != fields["group"]:
         raise DatabaseDoesNotExist(fields["database"])
     return key_of(fields["database"], name)

@@ -1,7 +1,7 @@
-"""Commands of the supervisor: a change of a database's topology with its reasons, and whether the supervisor decides.
+"""Commands of the supervisor, which changes the topologies of databases when nodes fail or catch up.
 
-A change holds only in the term in which it was decided, and for the topology that it was made from. So a change that a
-leader proposed before it was cut off comes to nothing when it arrives later.
+A change is applied only in the term in which it was decided, and to the topology that it was made from. So a change
+that a leader proposed before it was cut off is refused if it arrives later.
 """
 
 from __future__ import annotations
@@ -18,10 +18,12 @@ DECISIONS = "decisions"  # table: by raft index and number, for people
 
 
 def change(view: View, fields: Fields, index: int) -> None:
-    """What the supervisor has decided for the instances of a database.
+    """Store a topology that the supervisor has decided on, and the reasons for it.
 
-    fields: name, topology, expected_index: in the stamp of the topology that it was made from, term; deleted: instances
-    whose files go, each with the change vector that says what may go with them; decisions [{kind, tag, reason}], at.
+    fields: name; topology; expected_index, the stamp of the topology that it was made from; term; decisions, a list of
+    {kind, tag, reason}; at; deleted, the instances whose files are to be removed, each with a change vector. The files
+    stay if they hold anything beyond it.
+
     Raises: RaftConcurrency, OperationFailed.
     """
     if view.term != fields["term"]:
@@ -41,7 +43,7 @@ def change(view: View, fields: Fields, index: int) -> None:
 
 
 def note_decisions(view: View, database: str, decisions: list[dict[str, str]], at: str, index: int) -> None:
-    """Keep what was decided and why."""
+    """Add decisions to the list that operators see, which keeps the last DECISIONS_KEPT."""
     for number, decision in enumerate(decisions):
         entry = {**decision, "database": database, "at": at, "term": view.term}
         view.put(DECISIONS, f"{index:016x}/{number:04x}", entry)
@@ -51,5 +53,5 @@ def note_decisions(view: View, database: str, decisions: list[dict[str, str]], a
 
 
 def suspend(view: View, fields: Fields, index: int) -> None:
-    """fields: suspended."""
+    """Suspend or resume the supervisor. fields: suspended."""
     view.put("cluster", SETTINGS, {"suspended": bool(fields["suspended"])})

@@ -1,6 +1,7 @@
-"""THE table of commands: name and version as they stand in the log, and the function that applies each.
+"""The table of all commands: the name and version that the log stores, and the function that applies each.
 
-To add a command is to write its function and to add its row. A row stays for ever: a log may still hold the command.
+To add a command, write its function and add a row. A row is never removed, because a log may still hold the command.
+`once` and `if_unchanged`, which wrap other commands, are defined here because they need the table.
 """
 
 from __future__ import annotations
@@ -46,9 +47,10 @@ class Command:
 
 
 def once(view: View, fields: Fields, index: int) -> tuple[int, Any]:
-    """Apply a command, unless one was applied under the client's id: then its index and result are given again.
+    """Apply a wrapped command, unless one was already applied under the same request id.
 
-    fields: request, the id; name, version, fields: of the command. Returns the command's raft index and result.
+    fields: request, the id; name, version and fields of the wrapped command. Returns the raft index and the result of
+    its first application.
     """
     known = requests.recall(view, fields["request"])
     if known is not None:
@@ -59,9 +61,9 @@ def once(view: View, fields: Fields, index: int) -> tuple[int, Any]:
 
 
 def if_unchanged(view: View, fields: Fields, index: int) -> Any:
-    """Apply a command if a value is still as its proposer read it, and return the command's result.
+    """Apply a wrapped command if a value is still as its proposer read it, and return the command's result.
 
-    fields: table, key, members, digest: of the value; name, version, fields: of the command.
+    fields: table, key, members and digest of the value; name, version and fields of the wrapped command.
     """
     conditions.check_unchanged(view, fields)
     levels.note_level(view, Feature.CONDITIONAL_COMMANDS)

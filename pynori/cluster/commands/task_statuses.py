@@ -22,7 +22,10 @@ def status_id(task: Mapping[str, Any]) -> int:
 
 
 def put(view: View, fields: Fields, index: int) -> None:
-    """fields: name and group of the database, task, status. The statuses of tasks that have ended go."""
+    """Store the status of a task, and drop the statuses of tasks that no longer exist.
+
+    fields: name and group of the database; task, the id of the status; status.
+    """
     key = fields["name"].lower()
     record = view.get("records", key)
     if record is not None and group_id(record) == fields["group"]:

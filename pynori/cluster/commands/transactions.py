@@ -1,4 +1,12 @@
-"""Commands of cluster-wide transactions: the transaction itself, and how far the nodes have applied its documents."""
+"""Commands of cluster-wide transactions: the transaction itself, and how far the instances have applied its documents.
+
+`transact` checks a transaction's expectations and changes its compare-exchange values at once. Its document commands
+are only stored. Each instance of the database applies them later and reports that with `applied`, and they are removed
+when all instances have.
+
+A document's *guard* is a compare-exchange value that has the raft index of the last transaction that wrote the
+document. A *basis* says that an instance has checked some documents itself. `model/compare_exchange.py` explains both.
+"""
 
 from __future__ import annotations
 
@@ -32,17 +40,17 @@ Violation = tuple[str, dict[str, Any]]  # a message, and its shape for clients
 
 
 def transact_untimed(view: View, fields: Fields, index: int) -> None:
-    """As `transact`, of an earlier version.
+    """Apply version 1 of `transact`, which has no time.
 
-    Each instance gives its documents a time of its own, and the keys of their guards are spelt as their ids are.
+    Each instance gives the documents a time of its own, and the keys of their guards are spelt as their ids are.
     """
     transact(view, {**fields, "ticks": 0}, index)
 
 
 def transact_on_bases(view: View, fields: Fields, index: int) -> None:
-    """As `transact_unseen`, unless another transaction has written a document since an instance checked it.
+    """Apply `transact_unseen`, unless another transaction has written a document since an instance checked it.
 
-    fields: also bases, each the fields of a `Basis`. Raises: RaftConcurrency; the instances have to check again.
+    fields: also bases, each with the fields of a `Basis`. After RaftConcurrency, the instances have to check again.
     """
     for basis in msgspec.convert(fields["bases"], list[Basis]):
         _check_basis(view, basis)
@@ -67,13 +75,13 @@ def _check_basis(view: View, basis: Basis) -> None:
 
 
 def void(view: View, fields: Fields, index: int) -> int:
-    """Take the place of a transaction under its request id, so that the transaction is never applied."""
+    """Occupy a transaction's request id, so that the transaction is never applied. It is wrapped in `once`."""
     levels.note_level(view, Feature.CHECKED_TRANSACTIONS)
     return VOIDED
 
 
 def transact_unseen(view: View, fields: Fields, index: int) -> None:
-    """As `transact`, but a `guard` may be null: the client has not read the document, and takes it as it is."""
+    """Apply `transact`, but allow a `guard` of None for a document that the client has not read. It always matches."""
     record = view.record(fields["database"])
     documents = [
         {**each, "guard": _guard_index(view, record, each["id"])} if each["guard"] is None else each
@@ -83,11 +91,18 @@ def transact_unseen(view: View, fields: Fields, index: int) -> None:
 
 
 def transact(view: View, fields: Fields, index: int) -> None:
-    """fields: database, guarded, changes [{key, index, value or null, expires}], documents [{id, guard, document or
-    null}], ticks: when the transaction was proposed; its documents have that time everywhere.
+    """Apply a cluster-wide transaction.
 
-    `guard` is the index at which the transaction saw the document's guard, 0: it saw none.
-    Raises: ClusterTransactionConcurrency, with everything that contradicts; nothing is changed then.
+    fields:
+
+    - database.
+    - changes: of compare-exchange values, as [{key, index, value, expires}]. A value of None deletes.
+    - documents: [{id, guard, document}]. A document of None deletes. `guard` is the index that the client saw in the
+      document's guard, or 0 if there was none.
+    - guarded: whether guards are checked and written.
+    - ticks: when the transaction was proposed. Its documents get that time on every instance.
+
+    Raises: ClusterTransactionConcurrency, with all expectations that do not hold. Nothing is changed then.
     """
     record = view.record(fields["database"])
     documents: list[dict[str, Any]] = fields["documents"]
@@ -116,7 +131,7 @@ def transact(view: View, fields: Fields, index: int) -> None:
 
 
 def _parts(view: View, record: Record, documents: list[dict[str, Any]]) -> list[tuple[Record, list[dict[str, Any]]]]:
-    """Return the record of each group that gets some of the documents, and those. Raises ShardMoved behind a fence."""
+    """Split the documents by shard, and return each shard's record with its part. A fenced shard raises ShardMoved."""
     if not is_shard(record) or not documents:
         return [(record, documents)]
     shard_map = ShardMap(view.groups(record["DatabaseName"]))
@@ -140,16 +155,16 @@ def _keep(view: View, record: Record, fields: Fields, index: int) -> None:
 
 
 def count_from(view: View, fields: Fields, index: int) -> None:
-    """A restored database numbers its document commands behind those of its source, for the higher number wins.
+    """Make a restored database number its document commands after those of its source. fields: database, count.
 
-    fields: database, count.
+    The numbers go into change vectors, where the higher one wins.
     """
     group = group_id(view.record(fields["database"]))
     view.put("cluster_transactions", group, max(fields["count"], view.get("cluster_transactions", group) or 0))
 
 
 def _guard(view: View, record: Record, fields: Fields, index: int) -> None:
-    """Give each document that the transaction has put a guard with its index."""
+    """Set the guard of each document that the transaction puts, and remove that of each document that it deletes."""
     for each in fields["documents"]:
         place = value_place(record, GUARD_PREFIX + each["id"])
         if each["document"] is None:
@@ -200,12 +215,12 @@ def _violation(id: str, kind: str, expected: int, actual: int) -> dict[str, Any]
 
 
 def applied_alone(view: View, fields: Fields, index: int) -> None:
-    """The one instance of a database has applied its transactions up to `until`. fields: database, until."""
+    """Drop the transactions that a database's only instance has applied (version 1). fields: database, until."""
     _forget(view, group_id(view.record(fields["database"])), fields["until"])
 
 
 def applied(view: View, fields: Fields, index: int) -> None:
-    """An instance has applied the transactions up to `until`. fields: database, node, until."""
+    """Record that an instance has applied the transactions up to a raft index. fields: database, node, until."""
     record = view.record(fields["database"])
     group = group_id(record)
     known: dict[str, int] = view.get("transactions_applied", group) or {}
@@ -215,7 +230,7 @@ def applied(view: View, fields: Fields, index: int) -> None:
 
 
 def forget_applied(view: View, record: Mapping[str, Any]) -> None:
-    """Forget what all instances have applied. A new instance gets it as documents, from its mentor."""
+    """Drop the transactions that all instances have applied. A new instance gets their documents by replication."""
     group = group_id(record)
     known: dict[str, int] = view.get("transactions_applied", group) or {}
     if not known:

@@ -1,4 +1,9 @@
-"""The cluster's state as one command sees it, and what the command changes."""
+"""`View`, through which one command reads the cluster's state and collects its changes.
+
+The state is a set of tables (see TABLES.md). *Small* tables are in memory and hold JSON values. *Large* ones are read
+from the disk and hold bytes. Nothing is written here: the state machine takes `View.changes` if the command succeeds,
+and discards them if it raises.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +19,7 @@ _READ_VALUES_KEPT = 16  # enough for a usual transaction; a value may be large
 
 
 class LargeTables(Protocol):
-    """Where the tables lie that are not in memory."""
+    """Reads the tables that are not kept in memory."""
 
     def get(self, table: str, key: str) -> bytes | None: ...
     def scan(
@@ -23,9 +28,9 @@ class LargeTables(Protocol):
 
 
 class View:
-    """The committed tables, under the changes that are about to be committed, under those of this command.
+    """The committed tables, overlaid with the changes of earlier commands of the same commit, and with this one's.
 
-    A command must not change a value in place, since readers of the state may share it: it puts a new one.
+    A command must put a new value instead of changing one in place, since readers of the state may share it.
     """
 
     __slots__ = ("_large", "_pending", "_read", "_tables", "changes", "term")
@@ -107,14 +112,17 @@ class View:
     # ---- records of databases
 
     def record(self, database: str) -> Record:
-        """The record of a database, shared: not to be changed. Raises: DatabaseDoesNotExist."""
+        """Return a database's record, which the caller must not change. Raises: DatabaseDoesNotExist."""
         record: Record | None = self.get("records", database.lower())
         if record is None:
             raise DatabaseDoesNotExist(database)
         return record
 
     def put_record(self, record: Mapping[str, Any], index: int) -> None:
-        """Store a record that the command with this raft index has changed. All shards get new definitions."""
+        """Store a record that the command with this raft index has changed.
+
+        If it is a shard's, changes of the fields that all shards share are copied to the other shards' records.
+        """
         key = record["DatabaseName"].lower()
         before = self.get("records", key)
         self.put("records", key, {**record, "Etag": index})
@@ -130,7 +138,7 @@ class View:
                 )
 
     def _forget_kept_shards(self, database: str) -> None:
-        """A new database has taken the name, so the shards of an earlier one are not offered to the next."""
+        """Stop offering the kept shard folders of a deleted database, because a new database has taken its name."""
         kept = self.get("cluster", sharding.KEPT_SHARDS + database)
         if kept and kept["Shards"]:
             self.put("cluster", sharding.KEPT_SHARDS + database, {**kept, "Shards": []})

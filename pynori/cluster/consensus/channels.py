@@ -1,10 +1,12 @@
-"""One channel from this node to each other node, open as long as both are up.
+"""Keeps one channel open from this node to each other node. Subclasses define the frames that travel on them.
 
-A channel that breaks is opened again, with pauses that grow; whether there is a channel says whether a node can be
-reached. `hurry` ends the pause when somebody has seen that the node is back. Subclasses say what the frames are.
+Only the node that has opened a channel, the *caller*, sends on it, so two nodes have a channel in each direction. A
+channel that breaks is opened again after growing pauses, and whether it is open tells whether the node can be reached.
+`hurry` skips the pause when there is a sign that the node is back.
 
-A caller names the node that it means, so a channel never ends at another one that has got its address. A node that
-calls from a new address has moved, unless its channel from the old one is still open: then it is a copy.
+A caller names the raft id that it wants to reach, so a channel never ends at another node that has taken over the
+address. A node that calls from a new address has *moved*, unless its channel from the old address is still open. In
+that case the caller is a *copy* of the node, and is refused.
 """
 
 from __future__ import annotations
@@ -44,8 +46,8 @@ class _Peer:
 
     def __init__(self, url: str, is_guest: bool = False) -> None:
         self.url = url
-        self.is_guest = is_guest  # known by its own word alone, as the leader is to a node that has just joined
-        self.is_moved = False  # its address is known by its own word, and differs from what the topology says so far
+        self.is_guest = is_guest  # known only from its own call, as the leader is to a node that has just joined
+        self.is_moved = False  # it has named an address that the topology does not have yet
         self.channel: Channel | None = None
         self.is_opening = False
         self.is_unwelcome = False  # it has ended the last channel by saying that this node was removed
@@ -72,10 +74,10 @@ class Channels(ABC):
 
     @abstractmethod
     def _receiver(self, node_id: object) -> Receiver:
-        """What takes the frames of a caller that has named this raft id."""
+        """Return the function that handles the frames of a caller with this raft id."""
 
     def introduce(self, hello: Callable[[], dict[str, Any]]) -> None:
-        """Set what this node says of itself when it opens a channel: topology, node, id, url."""
+        """Set the function that builds this node's hello for a new channel: topology, node, id and url."""
         self._hello = hello
 
     def set_peers(self, urls: Mapping[int, str]) -> None:
@@ -101,7 +103,10 @@ class Channels(ABC):
                 self._open(node_id, peer)
 
     def open_anew(self) -> None:
-        """Replace each channel without a gap. Those that have shown an earlier certificate will be cut."""
+        """Open a new channel to each node, and close the old one only then.
+
+        This is needed after a change of certificate, since channels that have shown the earlier one will be cut.
+        """
         for node_id, peer in self._peers.items():
             self._open(node_id, peer)
 
@@ -118,9 +123,10 @@ class Channels(ABC):
             peer.channel.close("the node has left the cluster, or has moved")
 
     def accept(self, hello: dict[str, Any], is_removed: bool) -> Channel:
-        """A channel on which another node sends. Raises: Forbidden when it is not of this cluster, Unavailable.
+        """Return the channel for a node that calls this one. With `is_removed`, it only tells the node of its removal.
 
-        is_removed: it was of it; then the channel says so, and ends.
+        Raises Forbidden if the caller is of another cluster. Raises Unavailable if it means another node, if it is a
+        copy, or if this object is closed.
         """
         self.check(hello)
         if is_removed:
@@ -144,7 +150,7 @@ class Channels(ABC):
         return channel
 
     def check(self, hello: dict[str, Any]) -> None:
-        """Raises: Forbidden when the caller is not of this cluster, Unavailable when it means another node of it."""
+        """Raise Forbidden if the caller is of another cluster, and Unavailable if it means another node of this one."""
         own = self._hello()
         if hello.get("topology") != own["topology"]:
             raise Forbidden(f"node {hello.get('node')} belongs to another cluster")
@@ -157,6 +163,7 @@ class Channels(ABC):
         return url if channel is not None and channel.is_open else None
 
     def _refuse_copy(self, node_id: int, url: str) -> None:
+        """Raise Unavailable if this node already has an open channel from the same raft id at another address."""
         original = self.calls_from(node_id)
         if original in (None, url):
             return
@@ -179,7 +186,7 @@ class Channels(ABC):
         }
 
     def meet(self, node_id: int, url: str) -> None:
-        """Call a node at the address that it has named."""
+        """Use the address that a node has named, for a node that is unknown so far or that has moved."""
         known = self._peers.get(node_id)
         if known is None or (known.is_guest and known.url != url):
             if len(self._peers) < limits.CLUSTER_NODES_MAX:
@@ -196,13 +203,13 @@ class Channels(ABC):
         return {node_id: peer.url for node_id, peer in self._peers.items() if peer.is_moved}
 
     def channel(self, node_id: int) -> Channel | None:
-        """The channel to a node, if it takes something now."""
+        """Return the channel to a node if it is open and its buffer has room, and otherwise None."""
         peer = self._peers.get(node_id)
         channel = None if peer is None else peer.channel
         return channel if channel is not None and channel.is_open and not channel.is_full else None
 
     def hurry(self, node_id: int) -> None:
-        """A node lives: open a channel to it now, if there is none."""
+        """Open a channel to a node at once if there is none, because the node is known to be alive."""
         peer = self._peers.get(node_id)
         if peer is not None and not peer.is_guest and (peer.channel is None or not peer.channel.is_open):
             peer.next_try = 0.0
@@ -221,7 +228,7 @@ class Channels(ABC):
         return {node_id: peer.channel is not None and peer.channel.is_open for node_id, peer in self._peers.items()}
 
     def peers(self) -> dict[int, tuple[bool, float | None]]:
-        """By raft id: whether there is a channel; and for how many seconds it is lost, None when it is not."""
+        """Return by raft id whether a channel is open, and for how many seconds it has been lost, or None."""
         now = asyncio.get_running_loop().time()
         return {
             node_id: (
@@ -271,7 +278,7 @@ class Channels(ABC):
             peer.is_opening = False
 
     def _open_later(self, node_id: int, peer: _Peer) -> None:
-        """Try again after the pause, so that a node that is back is seen although nobody has anything to say to it."""
+        """Reconnect after the pause, so that a node's return is noticed even if there is nothing to send to it."""
         if peer.lost_at is None and not (peer.channel and peer.channel.is_open):
             peer.lost_at = asyncio.get_running_loop().time()
             self.on_change(node_id, False)
@@ -285,10 +292,11 @@ class Channels(ABC):
             if self._peers.get(node_id) is peer and (peer.channel is None or not peer.channel.is_open):
                 self._open(node_id, peer)
 
-        # Timers may be a little early; then it would not be the time yet.
+        # The extra PEER_RETRY_MS_MIN keeps a timer that fires a little early from coming before `next_try`.
         asyncio.get_running_loop().call_later(peer.backoff.last_ms / 1_000 + limits.PEER_RETRY_MS_MIN / 1_000, again)
 
     def _answered(self, node_id: int, peer: _Peer, kind: int, payload: bytes) -> None:
+        """Handle the only frame that a caller can receive, which says that this node was removed from the cluster."""
         if kind != _REMOVED:
             raise ValueError("unexpected frame from the receiving node")
         peer.is_unwelcome = True
@@ -296,7 +304,7 @@ class Channels(ABC):
 
 
 class _Farewell(Channel):
-    """The channel of a node that has left the cluster: it is told so, and nothing is heard of it."""
+    """The channel for a caller that has left the cluster. It tells the caller so, ignores its frames, and closes."""
 
     def __init__(self) -> None:
         super().__init__(lambda kind, payload: None, lambda reason: None)

@@ -1,13 +1,17 @@
-"""The one loop around the Raft core: what comes in, what is stored, sent and applied, and in which order.
+"""Drives the Raft core of the cluster's state: it passes in messages, ticks and proposals, and carries out the results.
 
-Everything of the core happens on the event loop. While the store writes, the driver collects what the core wants stored
-and applied. Each write is one transaction and one sync for all that was collected, in a thread: new entries, term and
-vote, and the changes of the entries that are applied. When a write is durable, and not before, the tables show the
-changes, answers leave for other nodes, and proposers get their results. So the loop never waits for a disk, and one
-sync serves many commands.
+The *core* (`pynori.cluster.raft`) does no I/O and runs on the event loop. After each input, `_pump` takes its output,
+sends its messages, and queues its *orders* to store and to apply entries.
+
+A writer task carries out the orders in *rounds*. A round is one transaction and one sync, in a thread, for all that has
+been queued meanwhile: new entries, term and vote, and the changes of the entries that are applied. Only when it is
+durable do the tables show the changes, responses leave for other nodes, and proposers get their results. So the loop
+never waits for a disk, and one sync serves many commands.
+
+Messages to and from the core pass through a recovery guard (`vote_guard.py`), in case the files are an old copy.
 
 Invariants: the tables never hold what is not durable. `applied_index` is the index of the last durable applied entry.
-After a failed write nothing is known about the disk: this node takes no part any more until it is opened again.
+After a failed write the state of the disk is unknown, so this node takes no part until it is opened again.
 """
 
 from __future__ import annotations
@@ -103,7 +107,7 @@ class Leaders:
 
 
 class Driver:
-    """This node's part in the cluster's agreement. Belongs to one event loop."""
+    """This node's member of the cluster's Raft group. It belongs to one event loop."""
 
     def __init__(
         self, store: Store, loaded: Loaded, node_id: int, rand: Rand, election_ms: int, operation_ms: int
@@ -197,7 +201,7 @@ class Driver:
 
     @property
     def is_alone(self) -> bool:
-        """Whether this node is the only one of its cluster: it knows everything that is agreed on."""
+        """Whether this node is the only member of its cluster, and therefore knows everything that is committed."""
         return self._node.membership.members() == {self.node_id}
 
     @property
@@ -207,9 +211,10 @@ class Driver:
 
     @property
     def is_cut_off(self) -> bool:
-        """Whether a majority may have decided things for a while of which this node does not hear.
+        """Whether a majority may have been committing entries for a while without this node hearing of it.
 
-        So it is until the first leader is known, and when none is heard of for longer than an election takes.
+        This is true until the first leader is known, when no leader has been heard for longer than an election takes,
+        and after a failed write.
         """
         if self._failure is not None or self.is_alone:
             return self._failure is not None
@@ -223,7 +228,7 @@ class Driver:
         return self._failure
 
     def behind(self, node_id: int) -> int | None:
-        """How many entries a node lacks; None when it was not heard of, or this node does not lead."""
+        """Return how many entries a node lacks, or None if it has not acknowledged any, or this node does not lead."""
         progress = self._node.status().progress.get(node_id)
         return None if progress is None or not progress.match else self._log.last_index() - progress.match
 
@@ -232,7 +237,7 @@ class Driver:
         return self._node.status(), self._log
 
     def events(self) -> list[tuple[float, str]]:
-        """What the core has said lately about elections and the like, each with its age in seconds."""
+        """Return the core's recent log lines about elections and the like, each after its age in seconds."""
         return [(self._loop.time() - at, text) for at, text in self._events]
 
     def _hear(self, sentence: Sentence, values: tuple[object, ...]) -> None:
@@ -243,10 +248,10 @@ class Driver:
     # ------------------------------------------------------------ proposing
 
     async def propose(self, name: str, fields: Fields, version: int = 1) -> Agreed:
-        """Have a command agreed on and applied here; returns its raft index and its result.
+        """Propose a command, wait until it is applied on this node, and return its raft index and its result.
 
-        Raises: what the command raises (the state is unchanged then), NoLeader, Overloaded, LimitExceeded,
-        StorageFailed; OutcomeNotKnown when it is not known whether the command will be applied.
+        Raises: the command's own error, after which the state is unchanged; NoLeader, Overloaded, LimitExceeded or
+            StorageFailed; OutcomeNotKnown if the command may or may not be applied.
         """
         precondition = preconditions.CURRENT.get()
         if precondition is not None and precondition.guards(name, fields):
@@ -261,9 +266,9 @@ class Driver:
         return await self._proposals.result(number)
 
     async def read_barrier(self) -> None:
-        """Wait until everything that was agreed on before this call is applied here.
+        """Wait until everything that was committed before this call is applied here.
 
-        What is read behind it is linearizable. Raises: NoLeader, RequestTimeout, Overloaded.
+        A read of the state after that is linearizable. Raises: NoLeader, RequestTimeout, Overloaded.
         """
         self._check_open()
         if self.is_alone:
@@ -280,7 +285,7 @@ class Driver:
             raise RequestTimeout("the cluster's leader did not confirm the read in time. Try again.") from None
 
     def propose_change(self, change: MembershipChange) -> None:
-        """Propose a change of the membership; whether it came about shows in the topology. Raises: NoLeader."""
+        """Propose a membership change without waiting. The topology shows if it was applied. Raises: NoLeader."""
         self._check_open()
         try:
             self._node.propose_change(change)
@@ -290,7 +295,10 @@ class Driver:
         self._pump()
 
     def step_down(self, among: Set[int] | None = None) -> bool:
-        """Hand the lead to the voter that is behind the least; False when this node does not lead, or reaches none."""
+        """Begin to transfer the lead to the connected voter that lags least. `among` limits the choice.
+
+        Returns False if this node does not lead, or if there is no such voter.
+        """
         connected = self.transport.connected()
         voters = (each for each in self._node.membership.voters if each != self.node_id and connected.get(each))
         voters = (each for each in voters if among is None or each in among)
@@ -326,7 +334,7 @@ class Driver:
             )
 
     def _give_up_without_leader(self) -> None:
-        """Answer those who wait, as soon as it is clear that nobody leads."""
+        """Fail the waiting reads and proposals if there has been no leader for too long."""
         try:
             self._check_leader()
         except NoLeader as error:
@@ -425,7 +433,7 @@ class Driver:
         try:
             self._node.step(message)
         except (MessageRefused, ProposalDropped):
-            return  # from a node that is no member any more, or a proposal that its sender will miss
+            return  # The sender is no longer a member, or its proposal is dropped, and it will repeat that.
         except InvariantBroken as error:
             self.fail(error)
             return
@@ -467,17 +475,18 @@ class Driver:
                     self._send(message)
             for read in ready.read_states:
                 self._reads.answered(read.context, read.index)
-                self._take_soon()  # others have come since that question was asked
+                self._take_soon()  # Reads that have arrived since that question need a new one.
             if ready.soft_state is not None:
                 self.on_leader()
                 if self.leaders.see(node.leader, self._loop.time()):
-                    if self.leaders.changes:  # the leader that took them may be gone
+                    if self.leaders.changes:  # The leader that took the pending proposals may be gone.
                         self._proposals.repeat(self._loop.time(), self.applied_index)
                     self._take_soon()
         if self._orders.has_any and self._writer is None and not self._closed:
             self._writer = self._loop.create_task(self._write_rounds(), name="cluster state")
 
     async def _write_rounds(self) -> None:
+        """Write rounds until no orders are left."""
         try:
             while self._orders.has_any and self._failure is None:
                 # Let everything that is ready in this turn of the loop join the round.
@@ -513,7 +522,7 @@ class Driver:
             self._log.compact(work.before)
         if applied is not None:
             if applied.membership is not None:
-                self._log.hold(None)  # a node that is new takes no state in which it is not yet a member
+                self._log.hold(None)  # A new member would refuse an older snapshot that does not list it.
             self._publish(applied)
         self._deliver([response for order in (*appends, *applies) for response in order.responses])
         if applied is not None and applied.membership is not None and self.is_alone and not self._node.is_leader:
@@ -526,15 +535,16 @@ class Driver:
         Only a round changes the tables, so they stay as they are meanwhile.
         """
         is_long = sum(len(entry.data) for entry in entries) > limits.STATE_LOOP_SIZE_BYTES_MAX
-        if is_long and all(entry.kind == EntryKind.NORMAL for entry in entries):  # others change the core
+        # A membership change must run on the loop, because it changes the core.
+        if is_long and all(entry.kind == EntryKind.NORMAL for entry in entries):
             return await self._loop.run_in_executor(self._executor, self._state_machine.apply, entries)
         return self._state_machine.apply(entries)
 
     def _agreed_alone(self, entries: Sequence[Entry], applied_index: int) -> list[Entry]:
-        """Return those of the entries about to be stored that storing commits, because this node is alone.
+        """Return those of the entries about to be stored that are committed by being stored, since this node is alone.
 
-        A node that votes alone applies them with the same sync. The core hands them out once more when it learns that
-        they are stored; they are passed over then.
+        They are applied with the same sync. The core hands them out again when it learns that they are stored, and they
+        are skipped then.
         """
         if not entries or not self.is_alone or not self._node.is_leader:
             return []
@@ -606,7 +616,7 @@ class Driver:
             return None
         if message.kind == MessageKind.APPEND and message.term >= node.term and self._contradicts_applied(message):
             self.is_forked = True
-            return None  # the core would acknowledge it, since it takes whatever is committed to agree
+            return None  # The core would acknowledge it, since it assumes that committed entries agree.
         if message.kind == MessageKind.HEARTBEAT and message.term >= node.term:
             message, has_lost = guard.check_heartbeat(message, self.applied_index, self._loop.time())
             if has_lost:
@@ -651,6 +661,7 @@ class Driver:
             self.on_guard_change()
 
     def _skip_to_term(self, term: int) -> None:
+        """Raise the core's term, by passing it a message of that term that has no other effect."""
         if self._node.term < term and self.node_id in self._node.membership.members():
             self._node.step(Message(MessageKind.HEARTBEAT_RESPONSE, self.node_id, self.node_id, term))
             self._pump()
@@ -678,6 +689,7 @@ class Driver:
             self._tasks.start("snapshot of the cluster's state", self._make_snapshot())
 
     async def _make_snapshot(self) -> None:
+        """Give the core a snapshot that has only a position. `StateSender` reads the actual state when it is sent."""
         try:
             index, term, membership = await self._loop.run_in_executor(self._executor, self._store.position)
             self._log.hold(RaftSnapshot(index, term, membership))
@@ -690,7 +702,7 @@ class Driver:
             self._pump()
 
     def accept_state(self, hello: dict[str, Any]) -> Channel:
-        """A channel on which another node of this cluster sends its whole state. Raises: Forbidden, Unavailable."""
+        """Return the channel on which another node sends its whole state. Raises: Forbidden, Unavailable."""
         self._check_open()
         self.transport.check(hello)
         return self._state_receiver.accept(str(hello.get("node")))
@@ -728,7 +740,7 @@ class Driver:
     # ------------------------------------------------------------ the end
 
     def fail(self, error: Exception) -> None:
-        """Take no part any more, because the state cannot be stored."""
+        """Stop taking part in Raft and fail all proposals, because the state cannot be stored."""
         self._failure = error
         log.error("cluster", f"writing the cluster's state failed: {error}", error=error)
         self._proposals.fail(from_engine(error) if isinstance(error, EngineError) else StorageFailed(str(error)))
@@ -748,7 +760,7 @@ class Driver:
             self._proposals.give_up(Unavailable("the server is stopping"))
 
     async def leave(self) -> None:
-        """Take no part any more and leave the store open: another driver is to take it over."""
+        """Stop taking part in Raft, but leave the store open for another driver."""
         if self._closed:
             return
         self._closed = True
@@ -760,12 +772,12 @@ class Driver:
         await self._state_receiver.close()
         await self.transport.close()
         await self._tasks.cancel()
-        # A part of a state may still be on its way to the disk in the one thread.
+        # The executor's thread may still be writing a part of a snapshot. An empty call waits for that.
         await self._loop.run_in_executor(self._executor, lambda: None)
         self._executor.shutdown(wait=False)
 
     async def close(self) -> None:
-        """Finish what is being written and was proposed while alone, take nothing more, close the store."""
+        """Finish the running write, and all proposals if this node is alone. Then stop, and close the store."""
         if self.is_alone and self._failure is None:
             while self._proposals.has_any or self._writer is not None:
                 if self._writer is not None:

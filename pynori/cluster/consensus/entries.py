@@ -1,9 +1,11 @@
-"""What stands in the entries of the log: proposals of commands. And which of them were applied lately.
+"""The format of a command in the Raft log, and the detection of commands that were proposed twice.
 
-A proposal can get lost on its way to the leader, and its proposer cannot tell. So the proposer proposes it again under
-the same number, and whoever applies the log passes over what it has applied before. For that an entry says how far its
-proposer had come when it first proposed, and each node knows the numbers of the last RAFT_REPEAT_WINDOW entries. They
-follow from the log alone, so all nodes pass over the same entries; who gets the state as a whole gets them with it.
+A proposal can get lost on its way to the leader, and its proposer cannot tell. So the proposer sends it again under the
+same number, and every node skips a proposal that it has already applied. For that, each node keeps a *mark* (index,
+proposer, number) of each command in the last RAFT_REPEAT_WINDOW entries. A repeated proposal also says how far its
+proposer had applied the log, which shows whether the first attempt could lie before that window.
+
+The marks follow from the log alone, so all nodes skip the same entries. A snapshot includes them.
 """
 
 from __future__ import annotations
@@ -25,7 +27,7 @@ class Proposal(msgspec.Struct, array_like=True):
 
     proposer: int  # a number of the process that proposes
     number: int  # of the proposal, within that process
-    since: int  # it is proposed again; what the proposer had applied when it did so first. 0: the first time
+    since: int  # 0 in the first attempt; in a repetition, the proposer's applied index when it first repeated it
     name: str  # of the command
     version: int
     fields: dict[str, Any]
@@ -36,7 +38,7 @@ decode_proposal = msgspec.msgpack.Decoder(Proposal).decode
 
 
 class Recent:
-    """The commands of the last entries that were applied."""
+    """The marks of the commands in the last RAFT_REPEAT_WINDOW applied entries."""
 
     __slots__ = ("_known", "_marks")
 
@@ -47,7 +49,7 @@ class Recent:
             self.add(*mark)
 
     def add(self, index: int, proposer: int, number: int) -> None:
-        """A command was applied."""
+        """Record an applied command, and drop the marks that have left the window."""
         marks, known = self._marks, self._known
         while marks and marks[0][0] < index - limits.RAFT_REPEAT_WINDOW:
             _, old_proposer, old_number = marks.popleft()
@@ -60,12 +62,12 @@ class Recent:
 
     @staticmethod
     def is_too_old(proposal: Proposal, index: int) -> bool:
-        """Whether nobody can say any more if it was applied before."""
+        """Return whether an earlier attempt of a repeated proposal may have been applied before the window begins."""
         return index - proposal.since > limits.RAFT_REPEAT_WINDOW
 
 
 def marks_of(entries: Iterable[Entry], until: int) -> list[Mark]:
-    """The marks of the commands among entries, up to an index."""
+    """Return the marks of the commands among `entries`, up to the index `until`."""
     found = []
     for entry in entries:
         if entry.kind == EntryKind.NORMAL and entry.data and entry.index <= until:

@@ -35,12 +35,13 @@ class Row(NamedTuple):
 
 @dataclass(slots=True)
 class Precondition:
-    """Guards the first of some commands that a request gets applied."""
+    """The condition of one request. It applies to the first of `commands` that the request gets applied."""
 
     check: Callable[[], None]  # raises if the condition does not hold in this node's state
     commands: tuple[str, ...]
-    # What `check` reads. The command is applied only while that is unchanged. None leaves this out: for a command that
-    # makes such a comparison itself, and beside nodes that do not know `if_unchanged`.
+    # The value that `check` reads. The command is wrapped in `if_unchanged`, so it is applied only while that value is
+    # unchanged. With None it is not wrapped: either it makes such a comparison itself, or some nodes do not know
+    # `if_unchanged`.
     row: Row | None
     is_spent: bool = False  # tasks that the request has started inherit the context, and must not be guarded
 

@@ -1,9 +1,11 @@
-"""What this process has proposed: each command waits here until it is applied, or nobody can say what becomes of it.
+"""Tracks the commands that this process has proposed, until each is applied or its wait times out.
 
-A proposal carries a number of its own, and waits until the entry with that number is applied on this node: the same on
-a leader and on a follower, whose core sends it on. What gets lost on that way is proposed again, see `entries.py`.
-Without a leader a proposal waits for one, for a bounded time. That time is the same for all, so they expire in the
-order of their numbers, and one timer serves them all.
+Each proposal has a number, and is complete when the entry with that number is applied on this node. That works the same
+on a leader and on a follower, whose Raft core forwards it. A proposal is *fresh* until the core has taken it. If it may
+have been lost after that, it becomes fresh again and is repeated (see `entries.py`).
+
+Without a leader, a proposal waits for one. The timeout is the same for all, so they expire in the order of their
+numbers, and one timer serves them all.
 """
 
 from __future__ import annotations
@@ -34,10 +36,10 @@ class _Waiting:
 
 
 class Proposals:
-    """Of one process. Belongs to one event loop."""
+    """The pending proposals of one process. It belongs to one event loop."""
 
     def __init__(self, process: int, wait_s: float) -> None:
-        """process: a number that no other process has; wait_s: how long a proposer waits."""
+        """`process` is a number that no other process has, and `wait_s` is the timeout of each proposal."""
         self._process = process
         self._wait_s = wait_s
         self._last_number = 0
@@ -51,13 +53,13 @@ class Proposals:
 
     @property
     def fresh(self) -> list[bytes]:
-        """What the core is to take, as data of entries."""
+        """The proposals that the core has yet to take, encoded as the data of entries."""
         return list(self._fresh.values())
 
     # ------------------------------------------------------------ of the proposer
 
     def add(self, name: str, version: int, fields: Fields) -> int:
-        """Have the core take a command; returns the number of the proposal. Raises: Overloaded, LimitExceeded."""
+        """Queue a command for the core, and return the number of its proposal. Raises: Overloaded, LimitExceeded."""
         if len(self._waiting) >= limits.STATE_COMMANDS_WAITING_MAX:
             raise Overloaded(
                 f"{limits.STATE_COMMANDS_WAITING_MAX} changes are already waiting (STATE_COMMANDS_WAITING_MAX)"
@@ -79,10 +81,9 @@ class Proposals:
         return number
 
     async def result(self, number: int) -> Agreed:
-        """What came of a proposal.
+        """Wait for a proposal, and return its raft index and its result.
 
-        Raises: what the command has raised, NoLeader; OutcomeNotKnown when it is not known whether the command will be
-        applied.
+        Raises: the command's own error; NoLeader; OutcomeNotKnown if the command may or may not be applied.
         """
         try:
             return await self._waiting[number].future
@@ -121,13 +122,13 @@ class Proposals:
     # ------------------------------------------------------------ of the driver
 
     def taken(self, now: float) -> None:
-        """The core has taken what was fresh."""
+        """Record that the core has taken all fresh proposals."""
         for number in self._fresh:
             self._waiting[number].sent_at = now
         self._fresh.clear()
 
     def repeat(self, until: float, applied_index: int) -> None:
-        """Have the core take once more what it took before `until`: it may have been lost on its way."""
+        """Make the proposals fresh again that the core took up to the time `until`, since they may have been lost."""
         for number, waiting in self._waiting.items():
             if waiting.sent_at and waiting.sent_at <= until and number not in self._fresh:
                 proposal = waiting.proposal
@@ -135,7 +136,7 @@ class Proposals:
                 self._fresh[number] = encode_proposal(proposal)
 
     def settle(self, results: Iterable[tuple[int, Agreed | Exception]]) -> None:
-        """Commands are applied, and that is durable. A proposer that was cancelled does not undo its command."""
+        """Pass on the results of commands that are applied and durable. Those of cancelled proposers are dropped."""
         for number, result in results:
             waiting = self._waiting.get(number)
             if waiting is None or waiting.future.done():
@@ -146,7 +147,7 @@ class Proposals:
                 waiting.future.set_result(result)
 
     def give_up(self, reason: PynoriError) -> None:
-        """Nobody may ever apply what waits. The core has not taken some of it: that is refused for the reason."""
+        """Fail all pending proposals: with `reason` if the core never took one, and otherwise with OutcomeNotKnown."""
         for waiting in self._waiting.values():
             if waiting.future.done():
                 continue
@@ -157,7 +158,7 @@ class Proposals:
                 waiting.future.set_exception(reason)
 
     def fail(self, error: Exception) -> None:
-        """This node applies nothing any more."""
+        """Fail all pending proposals with this error, because this node no longer applies entries."""
         for waiting in self._waiting.values():
             if not waiting.future.done():
                 waiting.future.set_exception(error)

@@ -1,7 +1,8 @@
-"""The durable Raft log of this node as the core reads it: in memory, as it stands in the store.
+"""A copy in memory of this node's durable Raft log, from which the Raft core reads.
 
-The driver writes to the store and then here, so what is here is durable. Entries that every applied state contains are
-dropped from the front, but for a number of them that followers may still ask for.
+The driver writes to the store first and then here, so everything here is durable. Applied entries are dropped from the
+front (*compacted*), except for RAFT_LOG_ENTRIES_KEPT or more, which followers may still need. `_before` is the index
+and term of the last entry that was dropped.
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ from pynori.cluster.raft.types import Compacted, Entry, HardState, Membership, R
 
 
 class RaftLog:
-    """Storage of the core, see `raft/storage.py`."""
+    """Implements the `Storage` protocol of `raft/storage.py`."""
 
     __slots__ = ("_before", "_entries", "_hard_state", "_membership", "_snapshot", "_wanted")
 
@@ -64,21 +65,21 @@ class RaftLog:
         self._snapshot = snapshot
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Entries are durable; they replace what stood there from the first of them on."""
+        """Add entries that have become durable. They replace any existing entries from the first one's index on."""
         if entries:
             del self._entries[entries[0].index - self.first_index() :]
             self._entries += entries
 
     def restart(self, snapshot: RaftSnapshot) -> None:
-        """A snapshot has replaced everything."""
+        """Empty the log, because a snapshot has replaced it."""
         self._before = (snapshot.index, snapshot.term)
         self._entries = []
         self._snapshot = None
 
     def due_compaction(self, applied: int, needed: int | None) -> tuple[int, int] | None:
-        """Index and term of the last entry that may go, when there are so many that it is worth while.
+        """Return the index and term up to which the log should be compacted, or None while too few entries could go.
 
-        needed: a node is getting the state of this index, and needs the entries behind it next.
+        `needed` is the index of a snapshot that is being sent, whose receiver will need the entries after it.
         """
         last = self.last_index()
         index = min(applied, last) - limits.RAFT_LOG_ENTRIES_KEPT

@@ -1,7 +1,8 @@
-"""Applies the entries that the cluster has agreed on to the tables of the state.
+"""Applies committed entries of the Raft log to the tables of the cluster's state.
 
-What entries change is collected first, while the tables stay as they are. When it is durable, `publish` brings it into
-the tables: so they never hold what is not durable.
+This has two phases. `apply` runs the commands and collects their changes, while the tables stay as they are. Once the
+driver has made those changes durable, `publish` puts them into the tables. So the tables never hold what is not
+durable.
 """
 
 from __future__ import annotations
@@ -27,24 +28,25 @@ from pynori.runtime.reporting import log
 
 @dataclass(slots=True)
 class Applied:
-    """What comes of applying entries, before it is durable."""
+    """The effects of applying some entries, before they are durable."""
 
     index: int  # of the last of them
     term: int  # of the last of them
     changes: dict[tuple[str, str], Any] = field(default_factory=dict)
-    # Of the changes, those that listeners hear of: not the expiry of values, and only one value of each database.
+    # The changes that listeners are told of. Of the compare-exchange values, only one per database is included, and
+    # none of their expiry entries.
     noted: set[tuple[str, str]] = field(default_factory=set)
     membership: Membership | None = None  # None: it is the same
     results: list[tuple[int, Agreed | Exception]] = field(default_factory=list)  # of this process, by proposal
 
 
 class StateMachine:
-    """The small tables, in memory, and what changes them."""
+    """Holds the small tables in memory, and applies entries to them."""
 
     def __init__(
         self, loaded: Loaded, store: Store, process: int, change_raft: Callable[[MembershipChange, int], Membership]
     ) -> None:
-        """process: whose results are wanted; change_raft: apply a change of the membership to the core."""
+        """Results are kept for the proposals of `process`. `change_raft` passes a membership change to the core."""
         self.tables = loaded.tables
         self._recent = Recent(loaded.recent)
         self._store = store
@@ -52,7 +54,10 @@ class StateMachine:
         self._change_raft = change_raft
 
     def apply(self, entries: list[Entry]) -> Applied:
-        """Apply entries in order. What raises here is of this node alone: it must not go on."""
+        """Apply entries in order, and return their effects. A command's own error becomes its result.
+
+        An exception from here is a failure of this node alone, which must then stop taking part.
+        """
         applied = Applied(entries[-1].index, entries[-1].term)
         for entry in entries:
             if entry.kind != EntryKind.NORMAL:
@@ -82,9 +87,9 @@ class StateMachine:
             result = entry.index, command.apply(view, proposal.fields, entry.index)
         except (EngineError, OSError, MemoryError) as error:
             if not isinstance(error, PynoriError):
-                raise  # of this node alone: it must not go on with a state that the others do not have
+                raise  # A local failure. This node must not go on with a state that differs from the others'.
             result = error
-        except Exception as error:  # the proposer's to handle; all nodes see the same one
+        except Exception as error:  # All nodes get the same error, and the proposer handles it.
             if not isinstance(error, PynoriError):
                 log.error("cluster", f"{proposal.name} failed: {error}", error=error)
             result = error
@@ -94,13 +99,14 @@ class StateMachine:
             applied.results.append((proposal.number, result))
 
     def _apply_change(self, entry: Entry, applied: Applied) -> None:
+        """Apply a membership change to the core and to the topology, or skip it if it is refused."""
         change = decode_change(entry.kind, entry.data)
         view = View(self.tables, applied.changes, self._store, entry.term)
         try:
             check_membership(view, change)
             applied.membership = self._change_raft(change, entry.index)
         except Superseded:
-            return  # the state as a whole is on its way, and has this change
+            return  # A snapshot that includes this change is about to be installed.
         except (ChangeRefused, OperationFailed) as error:
             log.warn("cluster", f"a membership change was refused: {error}")
             return
@@ -113,14 +119,14 @@ class StateMachine:
             value = applied.changes[table, key]
             small = self.tables.get(table)
             if small is None:
-                continue  # read where it lies
+                continue  # Large tables are not kept in memory.
             if value is None:
                 small.pop(key, None)
             else:
                 small[key] = value
 
     def replace(self, loaded: Loaded) -> Changed:
-        """Another node's whole state has taken the place of ours; returns all that there was and is."""
+        """Replace the tables with those of a snapshot. Return every key that they had before or have now."""
         before = {(name, key) for name, table in self.tables.items() for key in table}
         for name, table in self.tables.items():
             table.clear()

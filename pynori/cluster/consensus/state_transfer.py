@@ -1,18 +1,18 @@
-"""The whole state on its way to another node, in parts and over its own channel.
+"""Sends a snapshot of the cluster's whole state to another node, in parts and over a separate channel.
 
-A node that was away for long lacks entries that nobody keeps any more. Then the leader's core wants a snapshot sent.
-The leader's node opens a channel, reads its state as of one transaction, and sends it in parts of bounded size, a few
-ahead of what is accepted. So neither end holds much in memory, and messages of the core are not held up. The receiver
-puts each part beside its own state, which stays valid, and accepts the part when it is on disk. The core's message
-comes last. The receiver hands it to its core, and when the core wants the snapshot stored, one small transaction puts
-the new state in the place of the old one.
+A node that was away for long lacks entries that have been compacted, so the leader's Raft core asks for a snapshot to
+be sent. The sender opens a channel, reads its state as of one transaction, and sends it in parts of bounded size, a few
+ahead of those that are accepted. So neither end holds much in memory, and Raft's other messages are not held up.
 
-When a transfer breaks, the sender gives it up and tells the core. The core begins another one, which first removes what
-the broken one has left.
+The receiver writes each part to a *staging area* next to its own state, which stays valid, and accepts the part when it
+is on disk. The core's SNAPSHOT message comes last. The receiver passes it to its own core, and if that wants the
+snapshot installed, one small transaction switches to the new state.
+
+When a transfer breaks, the sender tells its core, which begins another. The receiver first empties the staging area.
 
     Part (1)      items of the state, MessagePack
     End (2)       the core's message; the data of its snapshot counts the parts: [parts, bytes]
-    Accepted (3)  parts that are on disk, u32; one more when the message is with the core
+    Accepted (3)  parts that are on disk, u32; one more when the message has been passed to the core
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ class StateSender:
         return min((index for index in self._running.values() if index), default=None)
 
     def send(self, message: Message) -> None:
-        """Send the state, as the core wants it by this message; nothing happens while it is being sent already."""
+        """Start the transfer that a SNAPSHOT message of the core asks for, unless one to that node is running."""
         if message.target not in self._running:
             self._running[message.target] = 0
             self._tasks.start(f"state for node {message.target}", self._run(message))
@@ -127,7 +127,7 @@ class StateSender:
 
 
 class StateReceiver:
-    """Takes the state of another node in, one transfer at a time. Belongs to one event loop."""
+    """Receives the state of another node, one transfer at a time. It belongs to one event loop."""
 
     def __init__(self, store: Store, executor: Executor, deliver: Callable[[Message], bool]) -> None:
         """`deliver` passes the snapshot's message to the core, and returns whether the core wants to install it.
@@ -151,7 +151,10 @@ class StateReceiver:
         self.clear_soon()
 
     def accept(self, sender: str) -> Channel:
-        """A channel on which another node sends its state; it ends an earlier one. Raises: Unavailable."""
+        """Return the channel for a new transfer, which ends any earlier one.
+
+        Raises Unavailable while a snapshot is being installed.
+        """
         if self._is_installing:
             raise Unavailable("this node is installing another snapshot of the cluster's state")
         if self._incoming is not None:
@@ -178,6 +181,7 @@ class StateReceiver:
                 self._incoming = None
 
     async def _take_in(self, incoming: _Incoming) -> None:
+        """Stage the parts as they arrive, check that all are there, and pass the final message to the core."""
         loop = asyncio.get_running_loop()
         count = size_bytes = 0
         while True:

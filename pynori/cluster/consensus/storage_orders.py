@@ -1,4 +1,7 @@
-"""What the Raft core wants stored and applied, collected while the store writes. An order is a message of the core."""
+"""Queues the Raft core's requests to store and to apply entries, while the store is busy with a write.
+
+Such a request is called an *order*, and has the form of a message. The driver takes the queued orders for each round.
+"""
 
 from __future__ import annotations
 
@@ -23,23 +26,23 @@ class StorageOrders:
 
     @property
     def has_snapshot(self) -> bool:
-        """Whether a whole state is to take the place of ours."""
+        """Whether an order to install a snapshot is queued."""
         return any(order.snapshot is not None for order in self._appends)
 
     def append(self, order: Message) -> None:
-        """The core wants entries, term and vote, or a snapshot stored."""
+        """Queue an order to store entries, term and vote, or a snapshot."""
         self._appends.append(order)
 
     def append_next(self, order: Message) -> None:
-        """The rest of an order that was carried out in part: it comes before all others."""
+        """Queue the rest of an order that was carried out in part, ahead of all others."""
         self._appends.appendleft(order)
 
     def apply(self, order: Message) -> None:
-        """The core wants entries applied."""
+        """Queue an order to apply entries."""
         self._applies.append(order)
 
     def take_appends(self) -> list[Message]:
-        """Orders to store that go into one transaction; one with a snapshot goes alone."""
+        """Remove and return the storage orders for one transaction. An order with a snapshot gets one of its own."""
         taken: list[Message] = []
         while self._appends and not (taken and self._appends[0].snapshot is not None):
             taken.append(self._appends.popleft())
@@ -48,14 +51,14 @@ class StorageOrders:
         return taken
 
     def take_applies(self) -> list[Message]:
-        """All orders to apply."""
+        """Remove and return all orders to apply entries."""
         taken = list(self._applies)
         self._applies.clear()
         return taken
 
 
 def stored_by(appends: Iterable[Message]) -> tuple[list[Entry], HardState | None]:
-    """What stands in the log after some orders to store; and term, vote and commit, None: as they were."""
+    """Combine storage orders into the entries to write, and the last hard state, which is None if unchanged."""
     entries: list[Entry] = []
     hard_state = None
     for order in appends:

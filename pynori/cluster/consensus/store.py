@@ -1,9 +1,13 @@
-"""A node's part of the cluster on disk: one engine environment, and the only module here that knows the engine.
+"""Stores a node's copy of the cluster's state, and its Raft log, in one environment of the engine. See TABLES.md.
 
-It holds the state (a number of tables of values under text keys) and the Raft log before it. Small tables hold JSON and
-are loaded whole; tables that grow with the data hold bytes and are read where they lie. One `write` is one transaction
-and one sync: new entries, term and vote, and the changes of the entries that are applied together with the index of the
-last of them, so that a restart can neither skip nor repeat one.
+The state is a number of tables with string keys. *Small* tables hold JSON, and are loaded into memory. *Large* tables
+grow with the users' data, hold bytes, and are read from the disk on demand.
+
+One `write` is one transaction and one sync. It stores new entries, term and vote, and the changes of the applied
+entries together with the index of the last of them, so that a restart can neither skip nor repeat one.
+
+The tables exist in two sets of trees, and the *generation* (0 or 1) says which is in use. A snapshot from another node
+is *staged* in the other set, and `switch` then changes the generation.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ Changes = Mapping[tuple[str, str], Any]
 Changed = Set[tuple[str, str]]  # (table, key) of what has changed
 Tables = dict[str, dict[str, Any]]
 
-# What lies in which table: see TABLES.md. Small ones are loaded whole, large ones are read where they lie.
+# TABLES.md describes each table.
 SMALL_TABLES = (
     "cluster", "records", "identities", "creating", "deleting", "cluster_transactions", "compare_exchange_counts",
     "purging", "transactions_applied", "decisions", "task_statuses", "subscriptions",
@@ -50,14 +54,14 @@ _MEMBERSHIP_KEY = b"membership"
 _HARD_STATE_KEY = b"hard_state"
 _BEFORE_KEY = b"before_log"  # index and term of the entry before the first one that is kept
 _NODE_KEY = b"node"
-_RECENT_KEY = b"recent"  # marks of commands before the log, of a state that came as a whole
-_RECENT_NEXT_KEY = b"recent.next"  # the same of a state that is on its way
+_RECENT_KEY = b"recent"  # the marks (see `entries.py`) that came with the last snapshot
+_RECENT_NEXT_KEY = b"recent.next"  # the marks of a snapshot that is being staged
 _RECENT_PART = "@recent"  # of a dump
-_GENERATION_KEY = b"generation"  # which of two sets of trees holds the tables; what takes its place comes to the other
+_GENERATION_KEY = b"generation"  # which of the two sets of trees holds the tables
 _TABLE_PREFIXES = ("table.", "table2.")
 
-# What is not in the data file yet is held in memory: a state that comes as a whole must not need more of it the larger
-# it is.
+# Pages that are not in the data file yet are held in memory. These bounds keep the memory that receiving a snapshot
+# needs independent of the snapshot's size.
 _SCRATCH_BYTES, _CHECKPOINT_BYTES = limits.STATE_SCRATCH_BYTES_MAX, limits.STATE_CHECKPOINT_BYTES
 
 _encode_part = msgspec.msgpack.Encoder().encode
@@ -81,10 +85,10 @@ class Loaded:
 
 @dataclass(slots=True)
 class Round:
-    """What one transaction writes. entries: over what stands there from the first of them on."""
+    """What one transaction writes. Its `entries` replace any that the log has from the first one's index on."""
 
     entries: Sequence[Entry] = ()
-    last_index: int = 0  # of the log before this round: what lies behind the new entries goes
+    last_index: int = 0  # of the log before this round; old entries after the new ones are deleted
     hard_state: HardState | None = None
     applied: int = 0  # 0: nothing was applied
     applied_term: int = 0
@@ -96,7 +100,7 @@ class Round:
 
 
 class Store:
-    """The node's files. Calls block on the disk: not for the event loop, but for single reads."""
+    """The files of the cluster's state. Calls block on the disk, so the event loop may make only single reads."""
 
     __slots__ = ("_directory", "_env", "_generation", "_key", "_tables")
 
@@ -136,7 +140,7 @@ class Store:
         sync_directory(kept.parent)
 
     def load(self, tables: tuple[str, ...]) -> Loaded:
-        """Read what a node starts from; `tables`: the small ones."""
+        """Read everything that a node needs to start. `tables` names the small tables."""
         self._tables = (*tables, *LARGE_TABLES)
         with self._env.write() as txn:
             # A table that is new in this version gets its tree here: nothing below has to ask whether it is there.
@@ -166,7 +170,7 @@ class Store:
         return loaded
 
     def begin(self, node: Mapping[str, Any], membership: Membership, index: int) -> None:
-        """Make this node one that has applied everything up to `index`, with an empty log and empty tables."""
+        """Reset the store to empty tables and an empty log, as if everything up to `index` had been applied."""
         with self._env.write() as txn:
             self._clear(txn)
             self._put_start(txn, index, 1 if index else 0, membership)
@@ -248,13 +252,13 @@ class Store:
             return _position(txn)
 
     def dump(self) -> Dump:
-        """The state as it stands now, to be read in parts; whoever asks closes it."""
+        """Open a reader of the whole state as it is now. The caller must close it."""
         return Dump(self._env.read(), self._tables, self._generation)
 
     def clear_next(self) -> bool:
-        """Remove some of what lies beside the state: of one that was replaced, or of one that arrived incomplete.
+        """Delete some keys of the unused set of trees, and return whether it is empty now.
 
-        Returns whether that was all.
+        That set may hold a state that was replaced, or a snapshot that arrived incomplete.
         """
         left = limits.STATE_CLEAR_STEP
         with self._env.write() as txn:
@@ -268,7 +272,7 @@ class Store:
         return left > 0
 
     def stage(self, part: bytes) -> None:
-        """Put a part of another node's state beside ours. `clear_next` has come to its end before the first one."""
+        """Write a part of a snapshot to the unused set of trees. `clear_next` must empty it before the first part."""
         with self._env.write() as txn:
             for table, key, value in decode_part(part):
                 if table == _RECENT_PART:
@@ -277,9 +281,9 @@ class Store:
                     txn.tree(_tree_name(table, 1 - self._generation), create=True).put(key, value)
 
     def switch(self, index: int, term: int, membership: Membership, hard_state: HardState | None) -> None:
-        """Let the state that lies complete beside ours take its place, with an empty log, in one transaction.
+        """Make the completely staged snapshot the current state, with an empty log, in one transaction.
 
-        hard_state: None keeps term and vote as they are stored, for a vote that was given binds whatever comes.
+        If `hard_state` is None, the stored term and vote are kept, because a vote that was cast stays binding.
         """
         generation = 1 - self._generation
         with self._env.write() as txn:
@@ -329,9 +333,9 @@ def _environment(directory: Path, key: Key | None) -> Env:
 
 
 def encrypt_store(directory: Path, key: Key, make_copy: Callable[[Path, Path, Key], None] | None = None) -> None:
-    """Exchange a closed store for an encrypted copy. A call after a crash finishes the work.
+    """Replace a closed store with an encrypted copy. A call after a crash finishes the work.
 
-    make_copy: for an environment that is not the cluster's state; it gets the folder, the new folder and the key.
+    `make_copy` is for environments other than the cluster's state. It gets the folder, the new folder and the key.
     """
     directory = directory.resolve()
     finish_replacement(directory)
@@ -381,7 +385,7 @@ def _copy_trees(source: Env, copy: Path, key: Key | None) -> None:
 
 
 def _copy_part(items: Iterator[tuple[Any, bytes]], target: Env, name: bytes) -> bool:
-    """One transaction. Returns whether more may follow."""
+    """Copy some items of a tree in one transaction, and return whether more may follow."""
     with target.write() as txn:
         tree, size_bytes = txn.tree(name, create=True, integer=name == _LOG_TREE), 0
         for count, (key, value) in enumerate(items):
@@ -404,12 +408,15 @@ class Dump:
         self._txn = txn
         self._tables = tables
         self._generation = generation
-        self._turn = threading.Lock()  # whoever gives up a dump closes it while a part may still be read
+        self._turn = threading.Lock()  # `close` may be called while another thread still reads a part.
         self.index, self.term, self.membership = _position(txn)
         self._items: Iterator[tuple[str, bytes, bytes]] = self._read()
 
     def next_part(self) -> bytes | None:
-        """MessagePack of [table, key, value] items: STATE_PART_SIZE_BYTES and at most one value more; None: the end."""
+        """Return the next [table, key, value] items as MessagePack, or None at the end.
+
+        A part has at most STATE_PART_SIZE_BYTES, plus one item.
+        """
         with self._turn:
             items: list[tuple[str, bytes, bytes]] = []
             size_bytes = 0
@@ -421,7 +428,7 @@ class Dump:
             return _encode_part(items) if items else None
 
     def scan(self, table: str, prefix: str) -> Iterator[tuple[bytes, bytes]]:
-        """The keys of a table that begin with `prefix`, without it, and their bytes. For one thread."""
+        """Yield the keys of a table that begin with `prefix`, without it, and their values. Not thread-safe."""
         begin = prefix.encode("utf-8")
         for key, value in self._txn.tree(_tree_name(table, self._generation)).items(begin):
             if not (text := bytes(key)).startswith(begin):
@@ -451,7 +458,7 @@ def _position(txn: Any) -> tuple[int, int, Membership]:
 
 
 def _recent(txn: Any, applied: int) -> list[Mark]:
-    """Marks of the last commands that were applied: from before the log, and from the log itself."""
+    """Return the marks of the last applied commands: those that came with a snapshot, and those in the log."""
     kept = txn.tree(_STATE_TREE).get(_RECENT_KEY)
     marks = [] if kept is None else msgspec.json.decode(bytes(kept), type=list[Mark])
     entries = (wire.decode_entry(bytes(value)) for _, value in txn.tree(_LOG_TREE, integer=True).items())

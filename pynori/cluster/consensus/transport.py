@@ -1,7 +1,7 @@
-"""Messages of Raft, reports and gossip to and from the other nodes.
+"""Sends and receives the messages of Raft, the reports for the supervisor, and gossip, over one channel per node.
 
-When a message cannot be sent now, the transport drops it and tells the core, as Raft allows. So nothing is heaped up
-for a node that is away.
+When a Raft message cannot be sent at once, the transport drops it and tells the core, as Raft allows. So no messages
+pile up for a node that is away.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ OPERATION = "raft"
 _MESSAGE = 1  # a message of Raft
 _REPORT = 2  # what a node tells the leader: see `reports.py`
 _GOSSIP = 4  # see `gossip.py`; 3 is taken by `channels.py`
-# What goes between a node and its own storage; and a snapshot comes with the state, see `state_transfer.py`.
+# Storage orders stay within a node, and snapshots have their own channel (see `state_transfer.py`).
 _NEVER_SENT = (MessageKind.STORAGE_APPEND, MessageKind.STORAGE_APPLY, MessageKind.SNAPSHOT)
 _COMPRESSED_FROM = 16 * 1024  # bytes of a message
 
@@ -47,11 +47,11 @@ class Transport(Channels):
 
     @staticmethod
     def report(channel: Channel, payload: bytes) -> None:
-        """Send a report of this node on a channel of `channel`."""
+        """Send a report on a channel that `Channels.channel` has returned."""
         channel.send(_REPORT, payload, compress=len(payload) >= _COMPRESSED_FROM)
 
     def gossip(self, node_id: int, payload: bytes) -> None:
-        """Send a message of SWIM, if the node takes something now."""
+        """Send a message of SWIM, or drop it if the channel to the node is closed or full."""
         channel = self.channel(node_id)
         if channel is not None:
             channel.send(_GOSSIP, payload)

@@ -1,4 +1,4 @@
-"""Raft messages as bytes: arrays of MessagePack, checked for form when they come in."""
+"""Encodes Raft's messages, entries and memberships as MessagePack arrays. Decoding checks their form only."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ _decode_membership = msgspec.msgpack.Decoder(_Membership).decode
 
 
 def encode_message(message: Message) -> bytes:
-    """The bytes of a message for another node; orders to storage never travel."""
+    """Encode a message for another node. `responses` is left out, since only local storage orders have it."""
     snapshot = message.snapshot
     return _encode((
         message.kind, message.target, message.source, message.term, message.log_term, message.index,
@@ -64,7 +64,7 @@ def encode_message(message: Message) -> bytes:
 
 
 def decode_message(data: bytes) -> Message:
-    """Raises: ValueError for bytes that are no message."""
+    """Decode a message of another node, or raise ValueError if it is malformed."""
     found = _decode_message(data)
     snapshot = found.snapshot
     return Message(

@@ -1,8 +1,11 @@
-"""SWIM over the channels of the transport: time, chance, bytes and wake-ups for the pure part in `swim.py`.
+"""Runs the SWIM failure detector of `swim.py` over the channels between nodes, with a real clock and a timer.
 
-What SWIM finds out is evidence for the supervisor and for people, and nothing else. A node without other members is
-silent. A message to a node without a channel is dropped, and the probe gets no answer. When a node is heard of, or
-others say that it lives again, the transport connects to it at once and does not wait for its pause.
+What SWIM finds out is only evidence, for the supervisor and for operators. It changes no membership. A node without
+other members sends nothing. A message to a node without a channel is dropped, so that probe gets no response. When a
+node is heard from, or others report that it is back, the transport connects to it at once, without waiting for its
+backoff.
+
+Each message also carries the sender's time of day, which `ClockWatch` uses to compare the clocks of the nodes.
 """
 
 from __future__ import annotations
@@ -58,7 +61,7 @@ _decoder = msgspec.msgpack.Decoder(_Frame)
 
 
 def encode(message: SwimMessage, clock: Reading | None = None) -> bytes:
-    """The payload of a frame. Whom it is for is known by the channel."""
+    """Encode a message as the payload of a frame. Its target is left out, since the channel implies it."""
     fields = (message.kind, message.number, message.source, message.subject, message.news)
     return _encoder.encode(fields if clock is None else (*fields, clock))
 
@@ -80,7 +83,7 @@ def _clock_of(payload: bytes) -> Reading | None:
 
 
 def options(random_below: Callable[[int], int], period_ms: float) -> SwimOptions:
-    """What `limits` says for all nodes, with this one's period."""
+    """Return the options of SWIM: the constants of `limits`, with this node's probe period."""
     return SwimOptions(
         random_below, period_ms, limits.SWIM_HELPERS, limits.SWIM_CONFIRMATIONS, limits.SWIM_SUSPICION_PERIODS,
         limits.SWIM_SUSPICION_SPREAD, limits.SWIM_NEWS_REPEATS, limits.SWIM_NEWS_MAX, limits.SWIM_SCORE_MAX,
@@ -101,12 +104,12 @@ class Gossip:
         self._watched: set[int] = set()
         self._is_probing = False
         self._timer: asyncio.TimerHandle | None = None
-        self._due_ms = 0.0  # when it rings
+        self._due_ms = 0.0  # when `_timer` fires
         self.sent = 0  # messages,
         self.sent_bytes = 0  # and their payload
 
     def begin(self, node_id: int, transport: Transport) -> None:
-        """Take part as the node with this raft id. What was known to a former id is forgotten."""
+        """Start taking part as the node with this raft id. Everything that was known under a former id is forgotten."""
         self._transport = transport
         self._tags = {}
         self._watched = set()
@@ -116,7 +119,7 @@ class Gossip:
         self._serve()
 
     def start_probing(self) -> None:
-        """Call it when this node listens. Before, it has no channels, and would take every other node for failed."""
+        """Start to probe. Call this once the node listens: before, it has no channels and would suspect everyone."""
         self._is_probing = True
         self.set_nodes(self._tags)
 
@@ -125,14 +128,14 @@ class Gossip:
         self._serve()
 
     def set_nodes(self, tags: Mapping[int, str]) -> None:
-        """Who the other nodes are, by raft id."""
+        """Set the tags of the other nodes, by raft id."""
         self._tags = dict(tags)
         self._watched &= self._tags.keys()
         self._swim.set_members(tags, self._clock.monotonic_ms())
         self._serve()
 
     def watch(self, node_ids: Iterable[int]) -> None:
-        """Probe these nodes more often than in their turn, to know how they are now."""
+        """Probe these nodes ahead of their turn, because their present state matters."""
         self._watched = self._tags.keys() & set(node_ids)
         if self._watched:
             now_ms = self._clock.monotonic_ms()
@@ -143,7 +146,7 @@ class Gossip:
     # ------------------------------------------------------------ what is known
 
     def sight(self, node_id: int) -> Sight | None:
-        """What is known of a node; None when it is not one of the others."""
+        """Return what is known about a node's liveness, or None if it is not one of the other members."""
         member = self._swim.members.get(node_id)
         if member is None:
             return None
@@ -157,9 +160,9 @@ class Gossip:
         )  # fmt: skip
 
     def _witnesses(self, member: Member, from_ms: float) -> list[int]:
-        """Return the raft ids of the nodes that have reached a member since `from_ms`, and whose word still counts.
+        """Return the raft ids of the *witnesses*: other nodes that have reached a member since `from_ms`.
 
-        It does not if the witness is out of reach itself, or if it spoke before the channel to the member was lost.
+        A witness is left out if it is out of reach itself, or if it reported before the channel to the member was lost.
         """
         if not member.reached_by or self._transport is None:
             return []
@@ -171,9 +174,10 @@ class Gossip:
         return [witness for witness, at_ms in member.reached_by.items() if at_ms >= from_ms and connected.get(witness)]
 
     def _fresh_ms(self) -> float:
-        """How long a sign of life says something about now.
+        """Return for how long a sign of life counts as current.
 
-        The watched nodes, or else all, are probed in turn, and a probe takes longer while this node is unwell.
+        That depends on how often a node is probed: the watched nodes, or else all, take turns, and each probe takes
+        longer while this node's `score` is raised.
         """
         turns = len(self._watched) or len(self._tags)
         return limits.SWIM_FRESH_PERIODS * (1 + self._swim.score) * turns * self._options.period_ms
@@ -190,13 +194,13 @@ class Gossip:
 
     @property
     def score(self) -> int:
-        """How unwell this node is."""
+        """Lifeguard's local health score: 0 if this node is healthy, and higher the more it seems to be slow itself."""
         return self._swim.score
 
     # ------------------------------------------------------------ the loop
 
     def _take(self, payload: bytes) -> None:
-        """A frame has come."""
+        """Handle a frame of gossip from another node."""
         message = decode(payload, self._swim.node_id)
         if self._transport is None:
             return
@@ -232,7 +236,7 @@ class Gossip:
             self._timer = asyncio.get_running_loop().call_later(delay_s, self._ring)
 
     def _changed(self, member: Member, before: Liveness) -> None:
-        """What is believed of a member has changed."""
+        """Log a change of a member's state, and connect to the member at once if it is alive."""
         tag = self._tags.get(member.id, "")
         others = ", ".join(sorted(self._tags.get(each, "this node") for each in member.accusers))
         if member.state is Liveness.FAILED:

@@ -1,23 +1,27 @@
-"""Which members are alive, as all of them see it: SWIM with Lifeguard's refinements, pure, by messages and the time.
+"""Detects failed nodes with the SWIM protocol and the refinements of Lifeguard. This is pure logic, without I/O.
 
-Each period a member pings one other member, in an order that is shuffled anew for each round. When no answer comes, it
-pings again, and then asks some others to ping. An answer to any of them counts. Without an answer the member is
-suspected. It has time to refute that, which shortens with each member that suspects it on its own; then it has failed.
-News ride on the messages that go anyway, each a bounded number of times. Whatever goes to a member that is suspected or
-failed tells it so. Whoever hears of a suspicion probes the suspected member next, which confirms the suspicion or
-brings the refutation. What a node says of itself has an incarnation, a number that only this node raises.
+*Probes.* In each period a member pings one other member, in an order that is shuffled for each round. If no response
+comes, it pings again, and then asks some *helpers* to ping for it. A response to any of these pings counts.
 
-A node may be unwell itself. Then it waits longer for answers: a probe without an answer raises its score, unless the
-members that it asked for help say that they are there; an answer lowers the score. While a node stood still, no time
-has passed for the others.
+*Suspicion.* Without a response, the member is *suspected*, and the prober is its *accuser*. The member has some time to
+refute that, which shortens with each further accuser. After that it has *failed*. It refutes by raising its
+*incarnation*, a number that only it raises, and that makes earlier news about it obsolete. Failed members are still
+probed in their turn.
 
-The caller gives the members; nothing here makes or ends a membership. Failed members are still probed in their turn. A
-node that begins, or comes back, exchanges all that is known with the first member that it hears. When another member
-takes a member to have failed, that is one more suspicion; this node agrees when enough members have suspected it, each
-on its own. Otherwise one node that hears nobody would take all to have failed, for everybody.
+*News* about members is piggybacked on the messages that are sent anyway, each piece a bounded number of times. Every
+message to a suspected or failed member tells it so. A node that hears of a suspicion probes that member next, which
+either confirms the suspicion or brings the refutation. A node that starts, or comes back, exchanges its whole *table*
+of knowledge with the first member that it hears.
 
-The caller hands in messages and the time, calls `tick` at `next_ms`, and sends what `take_messages` returns. Messages
-may be lost. The same calls lead to the same state: nothing here knows a clock, chance or a network.
+When another member reports a failure, this node counts that only as one more suspicion, and agrees once there are
+enough independent accusers. Otherwise a single node that hears nobody would declare everyone failed, for everybody.
+
+*Local health.* A node may be slow itself, so the higher its *score*, the longer it waits for responses. A probe without
+a response raises the score, unless all helpers have confirmed that they are there. A response lowers it. If this node
+was paused, its deadlines are extended by the length of the pause.
+
+The caller sets the members, and nothing here adds or removes one. It passes in messages and the time, calls `tick` at
+`next_ms`, and sends what `take_messages` returns. Messages may be lost. The same calls always lead to the same state.
 """
 
 from __future__ import annotations
@@ -30,10 +34,12 @@ from pynori.cluster.membership.swim_types import Counts, Liveness, Member, News,
 
 ALIVE, SUSPECT, FAILED = Liveness.ALIVE, Liveness.SUSPECT, Liveness.FAILED
 
-_STEPS = 4  # of a probe: pinged, pinged again, others are asked; then half of the time is theirs
+# A probe's time is divided into this many steps. It pings at the start and after one step, and asks the helpers after
+# two (_ASK_STEP), which leaves them half of the time.
+_STEPS = 4
 _ASK_STEP = 2
-_RELAY_SHARE = 0.3  # of a period, in which a member must answer a helper, so that its word comes in time
-_ROUND_TRIP_WEIGHT = 0.25  # of the last one
+_RELAY_SHARE = 0.3  # the part of a period for which a helper waits, so that its own response comes in time
+_ROUND_TRIP_WEIGHT = 0.25  # of the latest round trip in the moving average
 
 
 @dataclass(slots=True)
@@ -47,8 +53,8 @@ class _Probe:
     end_ms: float  # when the next one begins
     steps: int = 0  # that were taken after the first ping
     is_answered: bool = False
-    helpers: int = 0  # that were asked
-    nacks: int = 0  # of them
+    helpers: int = 0  # how many were asked
+    nacks: int = 0  # how many helpers have reported that they got no response either
 
     @property
     def next_ms(self) -> float:
@@ -69,18 +75,18 @@ class _Relay:
 
 
 class _Rumours:
-    """News that ride on messages, each with how often it still goes. News that went least often go first."""
+    """The news that is still to be piggybacked, each piece with the number of times that it is yet to be sent."""
 
     def __init__(self) -> None:
         self._left: dict[News, int] = {}
 
     def put(self, news: News, times: int) -> None:
-        """Add news, in place of what it outdates."""
+        """Add a piece of news, replacing those about the same member that it makes obsolete."""
         self.forget(news.subject, unless=news)
         self._left[news] = times
 
     def forget(self, subject: int, unless: News | None = None) -> None:
-        """Drop the news of a member. Suspicions like `unless` stay: other members have raised them."""
+        """Drop the news about a member. If `unless` is a suspicion, keep the suspicions of the same incarnation."""
         for each in [each for each in self._left if each.subject == subject]:
             if unless is None or each[:3] != unless[:3] or unless.state is not SUSPECT:
                 del self._left[each]
@@ -89,7 +95,7 @@ class _Rumours:
         return news in self._left
 
     def take(self, count_max: int) -> list[News]:
-        """What goes with the next message."""
+        """Return the news for the next message. Pieces that have the most repetitions left come first."""
         if not self._left:
             return []
         taken = sorted(self._left, key=lambda each: -self._left[each])[:count_max]
@@ -101,7 +107,7 @@ class _Rumours:
 
 
 class Swim:
-    """One node's part. `node_id` is its own id, `members` the others by id."""
+    """The protocol's state on one node. `node_id` is its own id, and `members` has the others by id."""
 
     def __init__(self, options: SwimOptions, node_id: int, now_ms: float) -> None:
         self.node_id = node_id
@@ -143,7 +149,7 @@ class Swim:
         if self._probe is not None and self._probe.target not in wanted:
             self._probe = None
         if self._probe is None:
-            # Who was alone has missed nothing.
+            # A node that was alone is not late with its next probe, which `_notice_pause` would otherwise conclude.
             self._next_probe_ms = max(self._next_probe_ms, now_ms)
         self._plan()
 
@@ -156,7 +162,7 @@ class Swim:
         self._plan()
 
     def tick(self, now_ms: float) -> None:
-        """Let time pass."""
+        """Do what is due at this time: end relays and suspicions, and continue, end or begin a probe."""
         self._notice_pause(now_ms)
         self._end_relays(now_ms)
         self._end_suspicions(now_ms)
@@ -171,7 +177,7 @@ class Swim:
         self._plan()
 
     def step(self, message: SwimMessage, now_ms: float) -> None:
-        """Take a message of another member. One of a node that is no member is passed over."""
+        """Process a message of another member. A message from a node that is not a member is ignored."""
         source = self.members.get(message.source)
         if source is None:
             return
@@ -207,11 +213,12 @@ class Swim:
         self._number += 1
         self._probe = probe = _Probe(target, self._number, now_ms, long_ms / _STEPS, now_ms + long_ms)
         if self.members[target].state is FAILED:
-            # It is asked once, and told that it is taken to be gone; nobody else is troubled.
+            # A failed member gets a single ping, which tells it its state. No helpers are asked.
             probe.steps, probe.end_ms = _ASK_STEP, now_ms + period_ms
         self._send(SwimKind.PING, target, probe.number)
 
     def _choose(self) -> int:
+        """Return the next member to probe. Urgent members alternate with those of the regular round."""
         if self._urgent and not self._was_urgent:
             self._was_urgent = True
             target = next(iter(self._urgent))
@@ -226,7 +233,7 @@ class Swim:
         return self._order.pop()
 
     def _press(self, probe: _Probe) -> None:
-        """No answer so far: ping again, then with the help of others."""
+        """Continue a probe that has no response yet: ping again, and at _ASK_STEP also ask helpers."""
         probe.steps += 1
         self._send(SwimKind.PING, probe.target, probe.number)
         if probe.steps == _ASK_STEP:
@@ -236,6 +243,7 @@ class Swim:
                 self._send(SwimKind.REQUEST, helper, probe.number, probe.target)
 
     def _end_probe(self, probe: _Probe, now_ms: float) -> None:
+        """End a probe, and suspect its target if it has not responded."""
         member = self.members[probe.target]
         if probe.is_answered or member.state is FAILED:
             return
@@ -245,6 +253,7 @@ class Swim:
         self._suspect(member, member.incarnation, self.node_id, now_ms)
 
     def _take_ack(self, message: SwimMessage, now_ms: float) -> None:
+        """Handle an ACK: pass it on if this node was a helper, or else note the sign of life and complete the probe."""
         relay = self._relays.get(message.number)
         if relay is not None and relay.subject == message.source:
             del self._relays[message.number]
@@ -270,11 +279,13 @@ class Swim:
                 took_ms = now_ms - probe.begun_ms
                 before_ms = took_ms if member.round_trip_ms is None else member.round_trip_ms
                 member.round_trip_ms = before_ms + _ROUND_TRIP_WEIGHT * (took_ms - before_ms)
-        # Who is unwell waits longer for an answer, but does not probe less often than it gets answers.
+        # A raised score lengthens only the wait for a response. With one, the next probe begins after the normal
+        # period.
         hurries = self._urgent and not self._was_urgent
         probe.end_ms = min(probe.end_ms, max(now_ms, now_ms if hurries else probe.begun_ms + self._options.period_ms))
 
     def _begin_relay(self, message: SwimMessage, now_ms: float) -> None:
+        """Ping a member on behalf of the node that has asked for help."""
         if message.subject not in self.members or len(self._relays) >= self._options.relays_max:
             return
         self._number += 1
@@ -283,12 +294,14 @@ class Swim:
         self._send(SwimKind.PING, message.subject, self._number)
 
     def _end_relays(self, now_ms: float) -> None:
+        """Send a NACK for each relayed ping that has got no response in time."""
         for number, relay in list(self._relays.items()):
             if now_ms >= relay.end_ms:
                 del self._relays[number]
                 self._send(SwimKind.NACK, relay.asker, relay.asker_number, relay.subject)
 
     def _feel(self, change: int) -> None:
+        """Change this node's health score, within its bounds."""
         self.score = min(max(self.score + change, 0), self._options.score_max)
 
     # ------------------------------------------------------------ suspicion
@@ -315,6 +328,7 @@ class Swim:
                 self._fail(member, now_ms)
 
     def _suspicion_end_ms(self, member: Member) -> float:
+        """Return when a suspected member counts as failed. The more accusers it has, the sooner that is."""
         options = self._options
         short_ms = options.period_ms * options.suspicion_periods * max(1.0, math.log10(len(self.members) + 1))
         if self._is_shared(member):
@@ -323,7 +337,7 @@ class Swim:
         return member.since_ms + short_ms * max(1.0, options.suspicion_spread * (1 - share) + share)
 
     def _confirmations(self) -> int:
-        """How many members may suspect one beside the first; in a small cluster there are not so many others."""
+        """Return how many accusers after the first shorten a suspicion to its minimum. A small cluster has fewer."""
         return min(self._options.confirmations, len(self.members) - 1)
 
     def _is_shared(self, member: Member) -> bool:
@@ -361,7 +375,7 @@ class Swim:
             self._spread(news)
 
     def _hear_of_self(self, news: News, source: int) -> None:
-        """Refute that this node is gone. An incarnation that others know from an earlier run is taken over."""
+        """Refute news that this node is suspected or failed. Adopt a higher incarnation from an earlier run."""
         if news.state is ALIVE:
             self.incarnation = max(self.incarnation, news.incarnation)
             return
@@ -380,7 +394,7 @@ class Swim:
         self._rumours.put(news, times)
 
     def _send_table(self, kind: SwimKind, target: int) -> None:
-        """Send all that this node knows of the members; of one that was never suspected there is nothing to say."""
+        """Send all that this node knows about the members. Those that were never suspected are left out."""
         self._lacks_table = False
         known = [
             News(each.id, each.state, each.incarnation, each.accusers[0] if each.accusers else 0)
@@ -403,7 +417,7 @@ class Swim:
     # ------------------------------------------------------------ time
 
     def _notice_pause(self, now_ms: float) -> None:
-        """When this node stood still, or was very slow, all that it waits for gets that time in addition."""
+        """If this call is much later than planned, this node was paused, so extend all deadlines by the delay."""
         late_ms = now_ms - self.next_ms
         if late_ms <= self._options.period_ms / 2:
             return
@@ -419,6 +433,7 @@ class Swim:
         self._plan()
 
     def _plan(self) -> None:
+        """Set `next_ms` to the earliest time at which something is due."""
         if not self.members:
             self.next_ms = math.inf
             return

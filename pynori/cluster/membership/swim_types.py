@@ -1,4 +1,4 @@
-"""What the members of SWIM say to each other, what each knows of the others, and the settings of one: plain values."""
+"""The messages, the per-member state and the options of the SWIM failure detector. `swim.py` explains the terms."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ class Liveness(IntEnum):
 class SwimKind(IntEnum):
     """Kinds of messages. The numbers are on the wire."""
 
-    PING = 1  # answer me
-    ACK = 2  # an answer; with a subject: this one has answered, whom you could not reach
-    REQUEST = 3  # ping the subject for me
-    NACK = 4  # it has not answered me either, but you see that I am here
-    TABLE = 5  # all that I know of the members; tell me what you know
-    TABLE_ANSWER = 6  # that
+    PING = 1  # asks for an ACK
+    ACK = 2  # the response to a PING; with a subject, a helper reports that the subject has responded
+    REQUEST = 3  # asks a helper to ping the subject
+    NACK = 4  # the subject has not responded to the helper either, but the helper itself is reachable
+    TABLE = 5  # all that the sender knows about the members; asks for a TABLE_ANSWER
+    TABLE_ANSWER = 6  # all that the receiver of a TABLE knows
 
 
 class News(NamedTuple):
@@ -33,7 +33,7 @@ class News(NamedTuple):
     subject: int
     state: Liveness
     incarnation: int  # of the subject, to which this applies
-    accuser: int  # who has not reached it; 0 of the living
+    accuser: int  # the node that has not reached it; 0 if the state is ALIVE
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,8 +43,8 @@ class SwimMessage:
     kind: SwimKind
     target: int
     source: int
-    number: int  # of a question, the same in its answer; 0 of tables
-    subject: int = 0  # of whom the question is, if not the target; 0: of the target itself
+    number: int  # identifies a ping or a request, and is repeated in its response; 0 for tables
+    subject: int = 0  # the member that a helper pings; 0 in a direct ping and its response
     news: tuple[News, ...] = ()
 
 
@@ -74,13 +74,13 @@ class Counts:
 
 @dataclass(frozen=True, slots=True)
 class Sight:
-    """What one node says of another one, by the tags of nodes: evidence."""
+    """What one node knows about another's liveness, as evidence for the supervisor. Nodes are named by tags."""
 
     state: Liveness
     since_ms: float  # on the clock of this node, as all here
     incarnation: int
     answered_ms: float | None  # when it was last seen to live, by this node or through another one
-    is_fresh: bool  # whether that is so lately that it says something about now
+    is_fresh: bool  # whether that is recent enough to count as current
     reached_by: tuple[str, ...]  # others, in reach themselves, that have reached it lately when this node did not
     missed_by: tuple[str, ...]  # others that have not reached it, of the SUSPECT and FAILED
     round_trip_ms: float | None
@@ -88,18 +88,19 @@ class Sight:
 
 @dataclass(frozen=True, slots=True)
 class SwimOptions:
-    """How a member behaves.
+    """The settings of one member.
 
-    random_below: returns a number from 0 up to its argument, exclusive; the only chance, so that a seed repeats a run.
-    period_ms: between two probes; a whole probe takes as long, if this node is well.
-    helpers: members that are asked to probe one that does not answer.
-    confirmations: who suspect a member beside the first one, until its time is at its shortest.
-    suspicion_periods: that shortest time in periods, for 10 members; it grows with the logarithm of their number.
-    suspicion_spread: how many times as long it is while nobody confirms.
-    news_repeats: how often news is sent on by each member, times the logarithm (base 2) of their number.
-    news_max: news that ride on one message.
-    score_max: how unwell a node can be; its probes take up to so many periods more.
-    relays_max: probes for others that are under way.
+    random_below: returns a number from 0 up to its argument, exclusive. It is the only source of randomness, so that a
+    seed repeats a run.
+    period_ms: the time between two probes, and the duration of a probe while this node's score is 0.
+    helpers: how many members are asked to probe one that does not respond.
+    confirmations: how many accusers after the first shorten a suspicion to its minimum.
+    suspicion_periods: that minimum in periods, for 10 members. It grows with the logarithm of their number.
+    suspicion_spread: how many times longer a suspicion lasts while nobody confirms it.
+    news_repeats: how often each member passes a piece of news on, times the logarithm (base 2) of their number.
+    news_max: how many pieces of news one message carries.
+    score_max: the highest health score. Each point makes this node's probes one period longer.
+    relays_max: how many pings for other members may be in progress.
     """
 
     random_below: Callable[[int], int]

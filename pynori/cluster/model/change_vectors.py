@@ -1,9 +1,9 @@
-"""Change vectors of databases as far as the cluster compares them: who has everything that another one had.
+"""Compares the change vectors of whole databases, to tell whether one instance has everything that another had.
 
     A:17-ZnWIkSsEJ0mTdJ2MgvfMNg, B:3-Vzp1mVDEJU6uZ1p4aZ0fSg
 
-An entry counts the changes of one instance, told apart by its id; the tag before it is for people. What an instance
-has not heard of counts as 0. (The engine has its own comparison, of the vectors of single versions.)
+Each entry has a node's tag, a count of changes, and the id of the instance that made them. Only the id identifies the
+entry, and a missing entry counts as 0. The engine has its own comparison for the vectors of single versions.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ Counts = dict[str, int]
 
 
 def read(vector: str) -> Counts:
-    """The counts by id. Raises: InvalidArgument."""
+    """Parse a change vector into its counts by id. Raises InvalidArgument if it is malformed."""
     counts: Counts = {}
     for entry in vector.split(",") if vector else ():
         tag, _, rest = entry.strip().partition(":")
@@ -28,17 +28,17 @@ def read(vector: str) -> Counts:
 
 
 def write(counts: Mapping[str, int]) -> str:
-    """A vector that `read` takes, for the state; the tags are left out of it."""
+    """Format counts as a vector that `read` accepts. Every entry gets the placeholder tag X."""
     return ", ".join(f"X:{number}-{id}" for id, number in sorted(counts.items()))
 
 
 def covers(counts: Mapping[str, int], others: Mapping[str, int]) -> bool:
-    """Whether everything that `others` count is counted."""
+    """Return whether `counts` is at least as high as `others` for every id."""
     return all(counts.get(id, 0) >= number for id, number in others.items())
 
 
 def common(vectors: Iterable[Mapping[str, int]]) -> Counts:
-    """What all of them have; nothing when there are none."""
+    """Return the lowest count of each id, which is what all of the vectors cover. No vectors give an empty result."""
     found = list(vectors)
     if not found:
         return {}

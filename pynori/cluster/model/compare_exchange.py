@@ -1,17 +1,21 @@
-"""Compare-exchange values and cluster-wide transactions: what they are, and how and where the state keeps them.
+"""The types and the storage keys of compare-exchange values and cluster-wide transactions.
 
-A value stands under a key, which has no case, with the raft index of the command that wrote it last. Whoever changes a
-value names that index, or 0 for "must not exist". So one of several who try wins, and the others learn to whom they
-have lost. A value may say when it expires: then a second table holds it by that time.
+A *compare-exchange value* is stored under a case-insensitive key, with the raft index of the command that last wrote
+it. A change must name that index, or 0 for "must not exist". So of several concurrent changes one wins, and the others
+are told the winner's value. A value may have an expiration time, by which a second table then lists it.
 
-A cluster-wide transaction changes such values and documents, all or nothing. Its documents are guarded by values of
-their own, `rvn-atomic/<id>`, whose index travels in the document's change vector ("TRXN:<index>-<id of the database's
-transactions>"). The state keeps what it does to documents under its raft index until each instance of the database has
-applied it, in the order of the indexes. The documents get the change vector "RAFT:<count>-<id of the group>", where
-`count` numbers the document commands of all such transactions of the database.
+A *cluster-wide transaction* changes such values and documents atomically. Each of its documents has a *guard*, the
+value `rvn-atomic/<id>`. The guard's index is also in the document's change vector, as "TRXN:<index>-<id of the
+database's transactions>", so a client that has read the document can name it.
 
-A guard cannot tell a deleted document from one that no transaction has written, and knows nothing of ordinary writes.
-A *checked* transaction rests on a `Basis` instead, for which an instance has compared the documents themselves.
+The state keeps a transaction's document commands under its raft index until each instance of the database has applied
+them, in the order of the indexes. The documents get the change vector "RAFT:<count>-<id of the group>", where `count`
+numbers the document commands of all such transactions of the database.
+
+A guard cannot tell a deleted document from one that no transaction has written, and knows nothing of ordinary writes. A
+*checked* transaction rests on a `Basis` instead, for which an instance has compared the documents themselves.
+
+A *place* is a key in one of the state's tables.
 """
 
 from __future__ import annotations
@@ -75,14 +79,14 @@ class Basis(msgspec.Struct, frozen=True):
     """What one instance has checked for a transaction: some documents, as they were at a raft index."""
 
     database: str  # the name of its group
-    group: str  # the id of that
+    group: str  # the id of that group
     node: str
     since: int  # it had applied all transactions up to this raft index
     ids: list[str]
 
 
 class Cell(msgspec.Struct, array_like=True, frozen=True, gc=False):
-    """The bytes of a stored value."""
+    """The JSON form in which a value is stored."""
 
     index: int
     key: str
@@ -120,7 +124,7 @@ def guard_index(change_vector: str, transactions_id: str) -> int:
 
 
 def check_key(key: str) -> str:
-    """The key itself when it may be one. Raises: InvalidArgument, CompareExchangeKeyTooBig."""
+    """Return a key unchanged, or raise InvalidArgument if it is empty and CompareExchangeKeyTooBig if too long."""
     if not key:
         raise InvalidArgument("a compare-exchange key must not be empty")
     size_bytes = len(key.encode("utf-8", "surrogatepass"))
@@ -136,7 +140,7 @@ def check_key(key: str) -> str:
 
 
 def value_place(record: Mapping[str, Any], key: str) -> str:
-    """Where the value of a database under a compare-exchange key lies in the table VALUES."""
+    """Return the key in the table VALUES for a database's compare-exchange key."""
     return f"{values_id(record)}/{key.lower()}"
 
 
@@ -151,7 +155,7 @@ def expiry_place(expires: int, place: str) -> str:
 
 
 def expiring(expiry: str) -> tuple[int, str]:
-    """When a value expires and where it lies, from its key in the table EXPIRY."""
+    """Split a key of the table EXPIRY into the time of expiration and the value's place."""
     expires, _, place = expiry.partition("/")
     return int(expires, 16), place
 

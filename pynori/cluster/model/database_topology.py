@@ -4,8 +4,8 @@ It is the field `Topology` of a database's record. The instances of a database a
 knows the names in that JSON: all other code reads the attributes of `Topology`, and changes it with the functions here.
 
 - A *Member* has everything, serves clients, and sends what it has to the others. Clients prefer Members in their order.
-- A *Promotable* is new and has yet to get everything. A *Rehab* is a Member that has fallen. One Member, the mentor,
-  feeds each of them. They run no tasks, and become the last Member when they have everything. Clients are not sent to
+- A *Promotable* is new and has yet to get everything. A *Rehab* is a former Member that was lost. A Member, the mentor,
+  replicates to each. They run no tasks, and become the last Member when they have everything. Clients are not sent to
   them, but a client that comes anyway is served. When all Members are gone, only a Rehab may be called back.
 - A *retired* instance is about to go: it refuses requests, and only sends what it has. A *drained* Rehab is fed and
   sends, and stays a Rehab.
@@ -48,10 +48,10 @@ _CLIENT_STATUSES = {NOT_OPEN: "WaitingForResponse", NO_MENTOR: "WaitingForRespon
 
 @dataclass(frozen=True, slots=True)
 class Departure:
-    """How a retired instance is to go."""
+    """The options of an instance's removal, which are stored in `Leaving` while the instance is retired."""
 
     keeps_files: bool
-    shrinks: bool  # the replication factor follows
+    shrinks: bool  # the replication factor is lowered when it goes
 
 
 class Topology:
@@ -115,7 +115,7 @@ class Topology:
 
     @property
     def leaving(self) -> dict[str, Departure]:
-        """The terms of the retired instances that an operator removes, by tag."""
+        """The removal options of the retired instances that are listed in `Leaving`, by tag."""
         return {
             tag: Departure(bool(as_object(terms).get("KeepsFiles")), bool(as_object(terms).get("Shrinks")))
             for tag, terms in _stored_departures(self).items()
@@ -138,9 +138,10 @@ class Topology:
         return tag in self.promotables and tag in self.moves.values()
 
     def mentor(self, tag: str) -> str | None:
-        """Return the Member that feeds an instance; None for a Member, a retired one, and where there is no Member.
+        """Return the Member that replicates to a Promotable or a Rehab. Return None for others, or if there is no
+        Member.
 
-        That is the one asked for, else one that depends on the tags alone, so that it moves only when it is lost.
+        That is the mentor that was asked for, or else one chosen by a hash of the tags, so that it rarely changes.
         """
         if tag in self.members or tag not in self.instances or not self.members or self.is_retired(tag):
             return None
@@ -150,9 +151,10 @@ class Topology:
         return max(self.members, key=lambda member: (zlib.crc32(f"{member}/{tag}".encode()), member))
 
     def destinations(self, tag: str) -> list[str]:
-        """Return the siblings that the instance on `tag` sends to.
+        """Return the other instances to which the one on `tag` replicates.
 
-        A Member: all other Members, and those whose mentor it is. A retired or drained one: the Members. Else nobody.
+        A Member sends to all other Members, and to those whose mentor it is. A retired or drained instance sends to the
+        Members. Any other sends to nobody.
         """
         if tag not in self.members:
             return list(self.members) if self.is_retired(tag) or self.is_drained(tag) else []
@@ -167,7 +169,7 @@ class Topology:
         return others[number % len(others)] if others else member
 
     def for_clients(self) -> dict[str, Any]:
-        """Return the JSON as responses have it. `DemotionReasons` tells more than its statuses."""
+        """Return the JSON for a response, with only those status names that RavenDB's clients know."""
         statuses = {tag: status_for_clients(status) for tag, status in self.statuses.items()}
         return {**self.stored, "PromotablesStatus": statuses}
 
@@ -191,7 +193,7 @@ def _stored_departures(topology: Topology) -> dict[str, Any]:
 
 
 def new(members: Sequence[str], ids: tuple[str, str], is_dynamic: bool) -> Topology:
-    """The topology of a new group. ids: of the group and of its cluster-wide transactions, base64."""
+    """Return the topology of a new group. `ids` are those of the group and of its cluster-wide transactions."""
     stored = {
         "Members": list(members),
         "Promotables": [],
@@ -266,12 +268,12 @@ def of_orchestrators(like: Topology, nodes: Sequence[str], id: str, replication_
 
 
 def move(topology: Topology, source: str, target: str, asked_mentor: str | None = None) -> Topology:
-    """A new instance on `target`. When it is a Member, the supervisor retires the one on `source`."""
+    """Begin a move by adding an instance on `target`. Once that is a Member, the supervisor retires `source`."""
     return with_moves(add(topology, target, asked_mentor, grows=False), {**topology.moves, source: target})
 
 
 def drain(topology: Topology, tag: str) -> Topology:
-    """Of a Member or a Rehab."""
+    """Make a Member or a Rehab a drained Rehab, which is not promoted until `undrain`."""
     changed = topology if tag in topology.rehabs else demote(topology, tag, "")
     return set_status(changed, tag, DRAINED, "its node is drained")
 
@@ -281,7 +283,7 @@ def undrain(topology: Topology, tag: str) -> Topology:
 
 
 def add(topology: Topology, tag: str, asked_mentor: str | None = None, grows: bool = True) -> Topology:
-    """A new instance, to be fed; without any other it is a Member. grows: the replication factor follows."""
+    """Add an instance as a Promotable, or as a Member if it is the first. `grows` raises the factor to match."""
     if tag in topology.instances:
         raise InvalidArgument(f"node '{tag}' already has an instance of the database")
     if asked_mentor and asked_mentor not in topology.members:
@@ -299,9 +301,10 @@ def add(topology: Topology, tag: str, asked_mentor: str | None = None, grows: bo
 
 
 def remove(topology: Topology, tag: str, shrinks: bool = True) -> Topology:
-    """Without the instance on `tag`; a Rehab takes the place of the last Member. shrinks: the factor follows.
+    """Remove the instance on `tag`. If it was the last Member, a Rehab or else a Promotable takes its place.
 
-    Commands of all levels apply this, so it leaves the fields alone that nodes below level 4 do not know.
+    `shrinks` lowers the replication factor. Commands of all levels apply this, so it leaves alone the fields that nodes
+    below level 4 do not know.
     """
     if tag not in topology.instances:
         raise InvalidArgument(f"node '{tag}' has no instance of the database")
@@ -310,7 +313,7 @@ def remove(topology: Topology, tag: str, shrinks: bool = True) -> Topology:
     if shrinks:
         changed = with_factor(changed, max(1, min(topology.replication_factor - 1, len(left))))
     if left and not changed.members:
-        # Somebody has to answer; of what there is, a former Member has the most.
+        # Some instance has to serve clients, and a former Member has the most data.
         changed = _as_member(changed, (changed.rehabs or left)[0])
     return changed
 
@@ -331,7 +334,7 @@ def hand_over(topology: Topology, tag: str, keeper: str, shrinks: bool) -> Topol
 
 
 def leave(topology: Topology, tag: str, keeps_files: bool, shrinks: bool) -> Topology:
-    """Retire an instance that an operator removes; never the last Member."""
+    """Retire an instance, and list it in `Leaving` with the options of its removal. The last Member is refused."""
     changed = demote(topology, tag, "") if tag in topology.members else topology
     changed = set_status(changed, tag, RETIRED, "it is being removed, and goes once it has sent everything")
     terms = {"KeepsFiles": keeps_files, "Shrinks": shrinks}
@@ -350,7 +353,7 @@ def stay(topology: Topology, tag: str, before: Topology) -> Topology:
 
 
 def not_leaving(topology: Topology, tag: str) -> Topology:
-    """Return the topology without the terms of a removal of `tag`, and without any that are out of date."""
+    """Remove `tag` from `Leaving`, together with any entries that are out of date."""
     return _with_optional(topology, "Leaving", _without_key(_stored_departures(topology), tag))
 
 
@@ -368,7 +371,7 @@ def _as_member(topology: Topology, tag: str) -> Topology:
 
 
 def demote(topology: Topology, tag: str, reason: str) -> Topology:
-    """Make a Member a Rehab; never the last one."""
+    """Make a Member a Rehab. Raises InvalidArgument for the last Member."""
     if tag not in topology.members:
         raise InvalidArgument(f"node '{tag}' is not a member of the database")
     if len(topology.members) == 1:
@@ -378,7 +381,7 @@ def demote(topology: Topology, tag: str, reason: str) -> Topology:
 
 
 def retire(topology: Topology, tag: str) -> Topology:
-    """A Member that is one too many: clients and siblings leave it, while it hands over what it has."""
+    """Retire a surplus instance. It is no longer used by clients or sent to, and only hands over what it has."""
     if topology.is_retired(tag):
         return topology
     changed = not_leaving(topology, tag) if tag in topology.rehabs else demote(topology, tag, "")
@@ -386,12 +389,12 @@ def retire(topology: Topology, tag: str) -> Topology:
 
 
 def recall(topology: Topology, tag: str) -> Topology:
-    """A retired instance is needed again: it is fed as any Rehab."""
+    """Take back a retirement because the instance is needed again. It then catches up like any Rehab."""
     return set_status(topology, tag, WAITING, "it is needed again")
 
 
 def reorder(topology: Topology, order: Sequence[str], is_fixed: bool = False) -> Topology:
-    """The Members in another order, which is kept over failures when it is fixed."""
+    """Put the Members in another order. With `is_fixed`, that order is restored after failures."""
     if sorted(order) != sorted(topology.members):
         members = ", ".join(topology.members)
         raise InvalidArgument(f"The reordered list doesn't correspond to the existing members: {members}")
@@ -399,14 +402,14 @@ def reorder(topology: Topology, order: Sequence[str], is_fixed: bool = False) ->
 
 
 def set_status(topology: Topology, tag: str, status: str, reason: str) -> Topology:
-    """What a Promotable or Rehab still lacks, for those who look."""
+    """Set the status and the reason that operators see for a Promotable or a Rehab."""
     statuses = {**topology.statuses, tag: status}
     reasons = {**topology.reasons, tag: reason}
     return _with(topology, PromotablesStatus=statuses, DemotionReasons=reasons)
 
 
 def given(topology: Topology, asked: Mapping[str, Any], nodes: Iterable[str]) -> Topology:
-    """The topology with what a person has set by hand. Raises: InvalidArgument when it cannot stand."""
+    """Apply the fields that an operator has set by hand in `asked`. Raises InvalidArgument if the result is invalid."""
     lists = {field: _tags(asked, field) for field in LISTS_OF_NODES if asked.get(field) is not None}
     changed = _with(topology, **lists)
     tags = changed.instances
@@ -448,7 +451,7 @@ def _without_key(by_tag: Mapping[str, object], tag: str) -> dict[str, object]:
 
 
 def ordered(members: list[str], order: Sequence[str]) -> list[str]:
-    """Those of a fixed order at their places, the others behind them as they come."""
+    """Sort `members` by a fixed order. Those that it does not list come last, in their present order."""
     return [*(tag for tag in order if tag in members), *(tag for tag in members if tag not in order)]
 
 
@@ -470,7 +473,10 @@ def check_shard_factor(asked: Topology) -> None:
 
 
 def check_stays(topology: Topology) -> None:
-    """For an encrypted database, whose key goes only where an operator sends it. Raises: InvalidArgument."""
+    """Raise InvalidArgument if an encrypted database's instances may be moved automatically.
+
+    Its key is only on the nodes to which an operator has sent it.
+    """
     if topology.is_dynamic:
         raise InvalidArgument("an encrypted database cannot have 'DynamicNodesDistribution': other nodes lack its key")
 
@@ -479,12 +485,13 @@ def place(
     factor: int, named: Sequence[str], candidates: Sequence[str], away: Collection[str],
     others: Iterable[Topology],
 ) -> list[str]:  # fmt: skip
-    """The nodes of a new group, the preferred one first.
+    """Choose the nodes of a new group, and return them with the preferred one first.
 
-    named: by the client; they are part of it. candidates: all nodes, the ones to be taken first of equals first.
-    away: those that cannot be reached now; they are taken last.
-    others: topologies of the groups that there are: the nodes with the fewest instances are taken, and of those that
-    are, the one that is the first of the fewest groups becomes the first. Raises: InvalidArgument.
+    The nodes that the client has `named` are always included, and come first. The rest are the `candidates` with the
+    fewest instances in the topologies `others`, with ties decided by their order. Nodes that are `away` (unreachable)
+    are chosen last. The chosen ones are sorted so that the node which is preferred in the fewest groups comes first.
+
+    Raises: InvalidArgument.
     """
     for tag in named:
         if tag not in candidates:

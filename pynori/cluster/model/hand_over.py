@@ -1,12 +1,17 @@
-"""Decides the next step of taking one instance out of its group, from the topology and from what the nodes report.
+"""Decides the next step of removing one instance from its group, from the topology and from what the nodes report.
 
-An instance goes in three steps. While it still serves clients, a member catches up with it. It is then retired: it
-refuses requests, and only sends. It is deleted when a member that stays, its *keeper*, has everything that it has. The
-cluster takes the last two steps only for the topology that they were decided for, so of two removals that count on each
-other's instance the second is decided again.
+A *hand-over* makes sure that no write is lost with the instance. It has three steps:
 
-An instance that cannot be read or reached has no hand-over. It goes if a complete copy stays and nothing shows that it
-has unsent writes, and its node keeps the files if they hold more than the keeper had.
+1. While the instance still serves clients, a member catches up with it.
+2. It is *retired*: it refuses requests, and only replicates. Once no client's write can follow, it is *sealed*.
+3. It is deleted when a member that stays, its *keeper*, has everything that it has.
+
+The caller collects a `Survey`, carries out what `next_step` returns, and repeats. The cluster accepts the last two
+steps only for the topology that they were decided for. So if two removals each rely on the other's instance, the second
+is decided again.
+
+An instance that cannot be read or reached has no hand-over. It is removed if a complete copy stays and nothing shows
+that it has unsent writes. Its node keeps the files if they hold more than the keeper had.
 """
 
 from __future__ import annotations
@@ -37,7 +42,7 @@ class CopyReport(msgspec.Struct, frozen=True):
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """How an instance is to go."""
+    """The options of a removal. (They have nothing to do with the terms of Raft.)"""
 
     keeps_files: bool = False
     keeps_factor: bool = False
@@ -48,7 +53,7 @@ class Terms:
 
 @dataclass(frozen=True, slots=True)
 class Wait:
-    """Look again. `refusal` is the error if this has lasted too long."""
+    """The step of waiting and surveying again. `refusal` is the error message if the wait lasts too long."""
 
     refusal: str
 
@@ -75,7 +80,7 @@ class LastCopy(OperationFailed):
 
 @dataclass(frozen=True, slots=True)
 class Survey:
-    """A database's group at one moment."""
+    """A database's topology, and what its nodes report about their instances, at one time."""
 
     name: str
     topology: Topology
@@ -97,7 +102,7 @@ class Survey:
         return tag in self.reports and self.reports[tag].stamp == self.topology.stamp
 
     def is_sound(self, tag: str) -> bool:
-        """Return whether another instance may rely on this one."""
+        """Return whether the instance on `tag` can be read and is not damaged."""
         return self.vector(tag) is not None and not self.reports[tag].is_damaged
 
     def is_complete(self, tag: str) -> bool:
@@ -129,8 +134,9 @@ def note_departures(error: PynoriError, tags: Iterable[str], names: Iterable[str
 def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_late: bool) -> Wait | Retire | Delete:
     """Return what to do about the instance on `tag`. Raises OperationFailed if waiting cannot help.
 
-    sampled: its change vector when the removal began. An instance that is written to is always ahead of the others, so
-    a member need only have this much for the retirement. is_late: the time for the hand-over has passed.
+    `sampled` is its change vector when the removal began. An instance that is being written to is always ahead of the
+    others, so a member needs only this much for the retirement. `is_late` says that the time for the hand-over has
+    passed.
     """
     own, topology = survey.reports.get(tag), survey.topology
     if own is not None and own.is_opening and not is_late:
@@ -161,11 +167,15 @@ def next_step(survey: Survey, tag: str, terms: Terms, sampled: str | None, is_la
 
 
 def _staying(tags: list[str], tag: str, terms: Terms) -> list[str]:
+    """Return those of `tags` that are not being removed, with `tag` or together with it."""
     return [other for other in tags if other != tag and other not in terms.with_others]
 
 
 def _beside_old_copies(survey: Survey, tag: str, keepers: list[str], standstill: str) -> Wait:
-    """The members that stay may lack any amount of what the instance has, so not even force lets it go."""
+    """Wait or refuse, because all members that stay are old copies that have not caught up.
+
+    They may lack any amount of what the instance has, so not even `force` removes it.
+    """
     refusal = (
         f"node {tag} has the only complete copy of {survey.title}, "
         f"because node {', '.join(keepers)} was started from an old copy and has not caught up"
@@ -176,7 +186,7 @@ def _beside_old_copies(survey: Survey, tag: str, keepers: list[str], standstill:
 
 
 def _without_keeper(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
-    """The instance can be read, and no member that stays can."""
+    """Decide the case in which the instance can be read, but no member that stays can."""
     topology = survey.topology
     members = _staying(topology.members, tag, terms)
     if members and tag in topology.promotables and (terms.force or not survey.vector(tag)):
@@ -192,7 +202,7 @@ def _without_keeper(survey: Survey, tag: str, terms: Terms) -> Wait | Delete:
 
 
 def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
-    """Nobody can tell what the instance has."""
+    """Decide the removal of an instance without comparing it, mostly because it cannot be read or reached."""
     name, topology = survey.title, survey.topology
     holders = _staying(topology.complete_copies, tag, terms)
     sound = [holder for holder in holders if survey.is_sound(holder)]
@@ -214,7 +224,10 @@ def _without_hand_over(survey: Survey, tag: str, terms: Terms) -> Delete:
 
 
 def _has_unsent_writes(survey: Survey, tag: str, holders: list[str]) -> bool:
-    """Judge by the instance's last report. Without one, by whether it had anybody to send to."""
+    """Return whether an unreachable instance may have writes that the holders lack.
+
+    Its last report decides. Without one, it may have some if its replication is paused or it is the only Member.
+    """
     reported = [report.last_vectors[tag] for report in survey.reports.values() if report.last_vectors.get(tag)]
     if reported:
         return not any(survey.has_all(holder, reported[0]) for holder in holders)
@@ -223,6 +236,7 @@ def _has_unsent_writes(survey: Survey, tag: str, holders: list[str]) -> bool:
 
 
 def _last_copy(survey: Survey, tag: str, terms: Terms) -> OperationFailed:
+    """Return the error for an instance that must stay because no other complete copy is usable."""
     holders = _staying(survey.topology.complete_copies, tag, terms)
     if not holders:
         return LastCopy(

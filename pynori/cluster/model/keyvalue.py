@@ -1,7 +1,11 @@
 """The key-value service in the cluster's state: its nodes, its layout, the plan, and the shards that were started.
 
-The plan says where each shard should be. The entry of a started shard says where it is. A shard that was never used
-has no entry, so a new plan moves it at no cost. All values are in the table `cluster`; TABLES.md has their fields.
+The *layout* is the number of shards and their replication factor. The *plan* says on which nodes each shard should be.
+A shard is *started* at its first use, and then has an entry that says where it is: its `replicas`, and its `holders`,
+which during a move also include the new nodes. A shard that was never used has no entry, so a new plan moves it at no
+cost.
+
+All values are in the table `cluster`, which is the `table` of the functions here. TABLES.md has their fields.
 """
 
 from __future__ import annotations
@@ -50,7 +54,7 @@ def planned(plan: Value, shard: int) -> list[int]:
 
 
 def plan_value(zones: Mapping[int, str], shards: list[list[int]]) -> Value:
-    """A plan as it is stored. zones: of the nodes that it was made for, by raft id."""
+    """Build a plan in its stored form. `zones` has the zone of each of its nodes, by raft id."""
     positions = {node_id: position for position, node_id in enumerate(zones)}
     return {
         "nodes": [[node_id, zone] for node_id, zone in zones.items()],
@@ -63,7 +67,10 @@ def zones_of(plan: Value) -> dict[int, str]:
 
 
 def eligible(nodes: Mapping[int, Value], factor: int) -> dict[int, str]:
-    """The zones of the nodes that should hold shards. A lost node keeps its shards unless another can take them."""
+    """Return the zone of each node that should hold shards, by raft id.
+
+    Leaving nodes are left out. Lost nodes are too, but only as far as `factor` nodes remain.
+    """
     staying = [node_id for node_id, node in nodes.items() if not node["leaving"]]
     lost = [node_id for node_id in staying if nodes[node_id]["state"] == LOST]
     replaced = lost[: max(0, len(staying) - factor)]

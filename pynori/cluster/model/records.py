@@ -1,7 +1,8 @@
-"""A database's record: its allowed names, its complete form, and the shapes made from it.
+"""The record of a database, which holds its settings, definitions and topology: its defaults, and checks of its fields.
 
-The record is what clients PUT and GET at `/admin/databases`: they send a few fields and read all of them, so a record
-is completed once when it enters the state, and again when it is read, for fields that a newer version has added.
+Clients PUT and GET the record at `/admin/databases`. They send a few fields and expect to read all of them. So a record
+is *completed* with defaults when it enters the state, and again when it is read, for fields that a newer version has
+added.
 """
 
 from __future__ import annotations
@@ -80,11 +81,10 @@ _DEVICE_NAMES = {"con", "prn", "aux", "nul"} | {f"{kind}{n}" for kind in ("com",
 
 
 def check_name(name: object) -> str:
-    """The name itself when a database may be called so.
+    """Return a database name unchanged, or raise InvalidName.
 
-    Letters, digits, '_', '-' and '.', not beginning or ending with '.': the name is a folder's name, and folders that
-    begin with '.' are the ones that are being made or removed.
-    Raises: InvalidName.
+    A name has letters, digits, '_', '-' and '.', and does not begin or end with '.'. It is also the name of a folder,
+    and folders that begin with '.' are the ones that are being created or removed.
     """
     if not isinstance(name, str) or not name.strip():
         raise InvalidName("the database name must not be empty")
@@ -120,16 +120,16 @@ def enables_schema(configuration: object) -> bool:
 
 
 def checked_lock_mode(lock_mode: object) -> str:
-    """Raises: InvalidArgument."""
+    """Return a database's lock mode as a string, or raise InvalidArgument if it is not a known one."""
     if lock_mode not in _LOCK_MODES:
         raise InvalidArgument(f"LockMode must be one of {', '.join(_LOCK_MODES)}, got '{lock_mode}'")
     return str(lock_mode)
 
 
 def new_record(given: Mapping[str, Any], named: list[str], ids: tuple[str, str]) -> Record:
-    """A complete record from what a client gave, with an instance on each of the nodes that it has named.
+    """Return a complete record for what a client has sent, with an instance on each of the nodes that it has named.
 
-    ids: of the topology and of the cluster transactions, base64.
+    `ids` are those of the group and of its cluster-wide transactions, in base64.
     """
     check_name(given.get("DatabaseName"))
     checked_lock_mode(given.get("LockMode") or "Unlock")
@@ -148,7 +148,7 @@ def instances(record: Mapping[str, Any]) -> list[str]:
 
 
 def group_id(record: Mapping[str, Any]) -> str:
-    """What tells a database from another one that has or had its name."""
+    """Return the id of a database's group, which tells it from an earlier or later database of the same name."""
     return database_topology.group_id(record)
 
 
@@ -158,7 +158,7 @@ def values_id(record: Mapping[str, Any]) -> str:
 
 
 def find_name(table: Mapping[str, Any], name: str) -> str | None:
-    """How `name` is spelt in a table of the record, whatever its case; None when it is not there."""
+    """Return the key of `table` that matches `name` case-insensitively, or None."""
     if name in table:
         return name
     lowered = name.lower()
@@ -181,7 +181,7 @@ def complete(record: Mapping[str, Any]) -> Record:
 
 
 def topology_nodes(name: str, topology: Topology, urls: Mapping[str, str]) -> dict[str, Any]:
-    """What `/topology` answers, but for its etag: the nodes of the database with their roles; urls: by node tag."""
+    """Return the response of `/topology` without its etag: a database's nodes with their roles. `urls` is by tag."""
 
     def nodes(tags: list[str], role: str) -> list[dict[str, Any]]:
         return [

@@ -1,9 +1,15 @@
 """Sharded databases in the cluster's state: the names and buckets of their shards, and the map from buckets to shards.
 
-A shard is an ordinary database group with a record of its own, named `shop$0`. Two fields mark that record. `Shard` has
-the group's number, its buckets, which never change, and its state. `ShardedDatabase` is the same in all groups of the
-database, as are the definitions: a command that changes them in one record changes them in all (`View.put_record`).
-The map is not stored. It follows from the records of the groups that serve.
+Each document id hashes to a *bucket*, and each shard owns ranges of buckets. A shard is an ordinary database *group* (a
+database with its instances) with a record of its own, named like `shop$0`. During a resharding, a database also has
+groups that do not serve: the *targets* that are being filled, and afterwards the *retired* sources that they have
+replaced.
+
+Two fields mark a group's record. `Shard` has the group's number, its buckets, which never change, and its state.
+`ShardedDatabase` is the same in all groups of the database, as are the definitions: a command that changes them in one
+record changes them in all (`View.put_record`).
+
+The map is not stored. `ShardMap` derives it from the records of the groups.
 """
 
 from __future__ import annotations
@@ -80,12 +86,12 @@ class Shard:
 
     @property
     def is_current(self) -> bool:
-        """Whether the map leads to it."""
+        """Whether requests for its buckets are routed to it, because it is serving or fenced."""
         return self.state in (State.SERVING, State.FENCED)
 
     @property
     def has_one_copy(self) -> bool:
-        """Whether its replication factor is 1. It then has no conflicts: it waits where others fail over."""
+        """Whether its replication factor is 1. It then waits instead of failing over, and so has no conflicts."""
         return self.topology.replication_factor == 1
 
     @property
@@ -102,7 +108,7 @@ class Shard:
 
 
 class _Ranges:
-    """Finds those of some groups that have any of some buckets. No two of the groups share a bucket."""
+    """An index that finds the groups which have any of some buckets. No two of the groups may share a bucket."""
 
     def __init__(self, groups: Iterable[Shard]) -> None:
         ranges = ((start, end, group) for group in groups for start, end in group.buckets)
@@ -332,12 +338,13 @@ def divide(buckets: Buckets, part_count: int) -> list[Buckets]:
 
 
 def cut(buckets: Buckets, bounds: Sequence[int]) -> list[Buckets]:
-    """Return the parts of a set before, between and after some ascending buckets."""
+    """Split a set of buckets at the ascending bucket numbers in `bounds`, and return the parts."""
     ends = [0, *bounds, BUCKET_COUNT]
     return [intersection(buckets, (range,)) for range in pairwise(ends)]
 
 
 def _nth(buckets: Buckets, position: int) -> int:
+    """Return the bucket at a position within a set, counted from 0."""
     for start, end in buckets:
         if position < end - start:
             return start + position

@@ -3,10 +3,12 @@
     {"nodes": {"A": {"id": 77, "url": "http://...", "role": "Member"}}, "last": "A", "etag": 12,
      "removed": [{"tag": "B", "id": 78, "url": "http://..."}]}
 
-A Member votes. A Promotable votes as soon as it has caught up. A Watcher never votes. Nodes join and leave by changes
-of Raft's membership; the entry of such a change brings what this value needs to know, so the two never disagree. The
-value keeps the nodes that were removed lately: when such a node knocks, it is told so, and when it comes back, it gets
-its tag again.
+A Member votes. A Promotable becomes a Member as soon as it has caught up. A Watcher never votes. (The topology of a
+*database* is another thing, see `database_topology.py`.)
+
+Nodes join and leave by changes of Raft's membership. The log entry of such a change has a *context* with the node's
+tag, address and role, from which this value is updated, so the two never disagree. The value also keeps the nodes that
+were removed recently. If such a node calls, it is told of its removal, and if it joins again, it gets its old tag.
 """
 
 from __future__ import annotations
@@ -35,11 +37,11 @@ class Guard(msgspec.Struct, frozen=True):
 
 
 class _Context(msgspec.Struct, omit_defaults=True):
-    """What the entry of a change brings for the topology."""
+    """The data for the topology that the log entry of a membership change carries."""
 
     tag: str
     node: Node | None  # None: it leaves
-    leaves_groups: bool = False  # when it leaves: its instances go from the records. (An earlier version kept them.)
+    leaves_groups: bool = False  # a leaving node's instances are removed too; an earlier version kept them
     guard: Guard | None = None  # from level 4 on
     level: int | None = None  # of a node that joins, from level 4 on
 
@@ -70,7 +72,7 @@ def drained(topology: Mapping[str, Any]) -> list[str]:
 
 
 def next_tag(topology: Mapping[str, Any]) -> str:
-    """A, B, ... Z, AA, AB, ...: one behind the last that was ever given."""
+    """Return the tag after the last one that was ever assigned, in the order A, B, ... Z, AA, AB, ..."""
     letters = [ord(letter) - 65 for letter in topology["last"]]
     position = len(letters) - 1
     while position >= 0 and letters[position] == 25:
@@ -84,7 +86,7 @@ def next_tag(topology: Mapping[str, Any]) -> str:
 
 
 def check_tag(tag: str) -> str:
-    """The tag itself when a node may have it."""
+    """Return a node's tag unchanged, or raise InvalidArgument if it is malformed or reserved."""
     if not 1 <= len(tag) <= limits.NODE_TAG_SIZE_MAX or not (tag.isascii() and tag.isalpha() and tag.isupper()):
         raise InvalidArgument(
             f"a node tag must be 1 to {limits.NODE_TAG_SIZE_MAX} letters from A to Z, got '{tag[:40]}'"
@@ -124,9 +126,9 @@ def newcomer_of(change: MembershipChange) -> tuple[int, str] | None:
 
 
 def changed(topology: Mapping[str, Any], change: MembershipChange, index: int) -> tuple[dict[str, Any], str]:
-    """The topology after a change of Raft's membership that has a context.
+    """Return the topology after a change of Raft's membership, which must have a context.
 
-    Also returns the tag of the node whose instances of databases go with it, "" for none.
+    Also return the tag of the node whose database instances are to be removed with it, or "" if there is none.
     """
     context = msgspec.json.decode(change.context, type=_Context)
     known = dict(nodes(topology))
@@ -154,7 +156,7 @@ def is_removed(topology: Mapping[str, Any], node_id: object) -> bool:
 
 
 def tag_for(topology: Mapping[str, Any], url: str) -> str:
-    """The tag of a node that joins: the one that it had when it was here before, else the next one."""
+    """Return the tag for a node that joins: the one that this address had before if it is free, or else the next."""
     former = next((each["tag"] for each in reversed(removed(topology)) if each["url"] == url), None)
     return former if former is not None and former not in nodes(topology) else next_tag(topology)
 

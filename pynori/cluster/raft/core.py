@@ -1,4 +1,8 @@
-"""Where every message and every tick goes: first what its term means, then to the role of the node."""
+"""The entry points of the Raft core for ticks and messages.
+
+`step` first compares a message's term with this node's: a higher one usually makes the node a follower, and a lower one
+is mostly ignored. It then dispatches the message to the code for the node's role.
+"""
 
 from pynori.cluster.raft.describe import Sentence
 from pynori.cluster.raft.election import (
@@ -28,7 +32,7 @@ _VOTE_REQUESTS = frozenset({MessageKind.VOTE, MessageKind.PRE_VOTE})
 
 
 def tick(raft: RaftState) -> None:
-    """Let a tick pass: a leader speaks, anybody else waits for one and stands for election after its timeout."""
+    """Advance time by one tick. A leader sends heartbeats, and any other voter campaigns after its election timeout."""
     raft.ticks += 1
     if raft.role == Role.LEADER:
         tick_leader(raft)
@@ -40,9 +44,9 @@ def tick(raft: RaftState) -> None:
 
 
 def step(raft: RaftState, message: Message) -> None:
-    """Take a message.
+    """Process one message.
 
-    Raises: ProposalDropped for a proposal that is not taken.
+    Raises: ProposalDropped for a proposal that is not accepted.
     """
     if message.reject and message.context:
         learn_commit(raft, message)
@@ -76,11 +80,11 @@ def step(raft: RaftState, message: Message) -> None:
 
 
 def _enter_higher_term(raft: RaftState, message: Message) -> bool:
-    """Follow into the term of a message; return False if the message is to be ignored."""
+    """Become a follower in a message's higher term, unless it is a pre-vote. Return False to ignore the message."""
     kind = message.kind
     if kind in _VOTE_REQUESTS and is_in_lease(raft, message):
         return False
-    # A pre-vote speaks of a term that does not exist yet, and so does its grant. A refusal carries a real one.
+    # A pre-vote names a term that does not exist yet, and so does its grant. A rejection carries a real one.
     if kind == MessageKind.PRE_VOTE or (kind == MessageKind.PRE_VOTE_RESPONSE and not message.reject):
         return True
     raft.say(Sentence.HIGHER_TERM, raft.node_id, raft.term, kind, message.source, message.term)
@@ -89,20 +93,20 @@ def _enter_higher_term(raft: RaftState, message: Message) -> bool:
 
 
 def _step_lower_term(raft: RaftState, message: Message) -> None:
-    """Take a message of a term that is over: mostly nothing, but nobody may be left stuck behind."""
+    """Handle a message of an earlier term. It is ignored, unless its sender has to be told the current term."""
     kind = message.kind
     # A learner must speak up in any case: it never stands for election, which would bring its term to the others.
     has_to_tell = raft.options.check_quorum or raft.options.pre_vote or raft.is_learner
     if kind in (MessageKind.HEARTBEAT, MessageKind.APPEND) and has_to_tell:
-        # Our term may be ahead because we were cut off and stood for election. Voters in a lease ignore us, so only
-        # the leader itself can be told: this answer has our term, and makes it step down for a new election.
+        # Our term may be ahead because we were cut off and campaigned. Voters that hear a leader ignore us, so only the
+        # leader itself can be told. This response has our term, and makes it step down for a new election.
         raft.send(Message(MessageKind.APPEND_RESPONSE, message.source))
     elif kind == MessageKind.PRE_VOTE:
         # Told of our term, a candidate that is behind can catch up with it.
         refuse_vote(raft, message)
     elif kind == MessageKind.STORAGE_APPEND_RESPONSE:
         if message.index:
-            # The same places may be written again under the new term: ready.storage_append_response.
+            # These indexes may have been overwritten in the new term. See `ready.storage_append_response`.
             raft.say(Sentence.LOWER_TERM_APPEND, raft.node_id, raft.term, kind, message.term)
         if message.snapshot is not None:
             # What a snapshot holds is committed, whatever the term.
@@ -123,7 +127,7 @@ def _end_apply(raft: RaftState, message: Message) -> None:
 
 
 def end_applied(raft: RaftState, index: int, applied_bytes: int) -> None:
-    """Note how far the application is; it may be time to leave a joint membership."""
+    """Record that entries up to `index` are applied, after which a leader may leave a joint membership."""
     applied = max(index, raft.log.applied)
     raft.log.end_applying(applied, applied_bytes)
     leave_joint_when_applied(raft, applied)

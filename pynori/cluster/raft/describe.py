@@ -1,4 +1,8 @@
-"""The sentences that the core logs while it works. A sentence is only put together when somebody listens."""
+"""The log lines of the Raft core, which it calls *sentences*.
+
+The core passes a `Sentence` and its values to a listener, if there is one. The text is formatted only when the listener
+asks for it.
+"""
 
 from collections.abc import Callable
 from enum import Enum, IntEnum

@@ -1,7 +1,10 @@
-"""How a node comes to lead: standing for election, giving votes, counting them.
+"""Elections: campaigning (*standing*), granting votes, and counting them.
 
-With pre-vote a node asks first whether it would be elected, without touching its term; only a majority of yes begins
-the election. So a node that was cut off does not come back with a high term and depose a leader that works.
+With pre-vote, a node first asks whether it would be elected, without changing its term, and begins the election only if
+a majority agrees. So a node that was cut off does not come back with a high term and depose a working leader.
+
+With `check_quorum`, a node that has heard from a leader within the election timeout ignores requests for votes. That
+period is the leader's *lease*.
 """
 
 import struct
@@ -27,9 +30,9 @@ RESPONSE_OF = {MessageKind.VOTE: MessageKind.VOTE_RESPONSE, MessageKind.PRE_VOTE
 
 
 def stand(raft: RaftState, is_pre_vote: bool, is_transfer: bool = False) -> None:
-    """Stand for election if this node may.
+    """Start a campaign, if this node may.
 
-    is_transfer: the leader ordered it; then no pre-vote is needed, and voters do not mind the leader's lease.
+    `is_transfer` means that the leader has ordered it. Voters then disregard the leader's lease.
     """
     if raft.role == Role.LEADER:
         raft.say(Sentence.ALREADY_LEADER, raft.node_id)
@@ -44,7 +47,7 @@ def stand(raft: RaftState, is_pre_vote: bool, is_transfer: bool = False) -> None
 
 
 def _campaign(raft: RaftState, kind: MessageKind, is_transfer: bool) -> None:
-    """Ask all voters, ourselves too: our own vote counts when it is durable, as everybody's."""
+    """Request the votes of all voters. This node's own vote is a message too, so it counts only once it is durable."""
     if kind == MessageKind.PRE_VOTE:
         raft.become_pre_candidate()
         term = raft.term + 1
@@ -85,7 +88,7 @@ def _lease_ticks(raft: RaftState) -> int:
 
 
 def is_lease_promised(raft: RaftState) -> bool:
-    """Say whether this node may not stand for election of its own will, because a leader reads on its word."""
+    """Return whether this node must not campaign by itself, because a leader may serve reads on its lease."""
     if not raft.options.lease_reads or raft.role == Role.LEADER or _lease_ticks(raft) <= 0:
         return False
     raft.say(Sentence.CAMPAIGN_IN_LEASE, raft.node_id, raft.term)
@@ -115,10 +118,11 @@ def answer_vote_request(raft: RaftState, message: Message) -> None:
 
 
 def refuse_vote(raft: RaftState, message: Message) -> None:
-    """Refuse a vote, with our term and commit index, from which a candidate may learn that it is behind.
+    """Reject a request for a vote, with our term and commit index, from which a candidate may learn that it is behind.
 
-    The commit index breaks a knot: a leader that removed itself and stepped down is the only one to know so, while the
-    others have that entry, do not know it to be committed, and still need the vote of the one whom it removes.
+    The commit index resolves a deadlock. A leader that has committed its own removal and stepped down may be the only
+    node that knows it. The others have that entry, but do not know that it is committed, and would still need the
+    removed node's vote.
     """
     _say_vote(raft, Sentence.VOTE_REFUSED, message)
     index = min(raft.log.committed, message.index)
@@ -127,7 +131,7 @@ def refuse_vote(raft: RaftState, message: Message) -> None:
 
 
 def learn_commit(raft: RaftState, message: Message) -> None:
-    """Commit what a refusal says to be committed, where our log agrees with it; true at whatever term."""
+    """Commit up to the entry that a rejection names as committed, if our log has it. This is safe in any term."""
     if len(message.context) == _COMMIT.size:
         index, term = _COMMIT.unpack(message.context)
         if term and raft.log.matches(index, term):
@@ -174,6 +178,6 @@ def _count_vote(raft: RaftState, message: Message) -> None:
 
 
 def take_transfer_order(raft: RaftState, message: Message) -> None:
-    """Stand for election at once, because the leader hands its place over."""
+    """Campaign at once, because the leader is transferring the lead to this node."""
     raft.say(Sentence.TRANSFER_ORDERED, raft.node_id, raft.term, message.source)
     stand(raft, is_pre_vote=False, is_transfer=True)

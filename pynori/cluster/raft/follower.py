@@ -1,6 +1,6 @@
-"""What a follower does with the words of its leader, and with what others ask of it.
+"""How a follower handles its leader's appends, heartbeats and snapshots, and forwards requests to the leader.
 
-The `take_` functions serve candidates too, once a leader of their term has shown itself.
+A candidate uses the `take_` functions too, when it hears from a leader of its term.
 """
 
 from collections.abc import Callable
@@ -20,7 +20,7 @@ from pynori.cluster.raft.types import (
 
 
 def take_append(raft: RaftState, message: Message) -> None:
-    """Append a leader's entries, or say where the logs may still agree."""
+    """Append a leader's entries and acknowledge them, or reject them with a hint of where the logs may agree."""
     log = raft.log
     answer = Message(MessageKind.APPEND_RESPONSE, message.source)
     if message.index < log.committed:
@@ -35,7 +35,7 @@ def take_append(raft: RaftState, message: Message) -> None:
         return
     own_term = log.term(message.index) or 0
     raft.say(Sentence.APPEND_REFUSED, raft.node_id, own_term, message.index, message.log_term, message.source)
-    # The leader's log has no term above log_term up to there, so ours agrees at none of its entries of a later term.
+    # Up to that index the leader's log has no term above `log_term`, so none of our entries of a later term can match.
     answer.index = message.index
     answer.reject = True
     answer.reject_hint, answer.log_term = log.highest_at_most(min(message.index, log.last_index()), message.log_term)
@@ -43,13 +43,13 @@ def take_append(raft: RaftState, message: Message) -> None:
 
 
 def take_heartbeat(raft: RaftState, message: Message) -> None:
-    """Move the commit index to what the leader knows that we have, and answer."""
+    """Advance the commit index, which the leader has limited to the entries that we have, and respond."""
     raft.log.commit_to(message.commit)
     raft.send(Message(MessageKind.HEARTBEAT_RESPONSE, message.source, context=message.context))
 
 
 def take_snapshot(raft: RaftState, message: Message) -> None:
-    """Replace log and membership by a snapshot, unless it brings nothing, and say how far we are."""
+    """Replace the log and the membership with a snapshot if it is needed, and acknowledge our position."""
     snapshot = message.snapshot or RaftSnapshot()
     is_restored = _restore(raft, snapshot)
     sentence = Sentence.SNAPSHOT_RESTORED if is_restored else Sentence.SNAPSHOT_IGNORED
@@ -59,7 +59,7 @@ def take_snapshot(raft: RaftState, message: Message) -> None:
 
 
 def _restore(raft: RaftState, snapshot: RaftSnapshot) -> bool:
-    """Take a snapshot over; return False if it is old, not for us, or only says what our log has."""
+    """Adopt a snapshot. Return False if it is old, does not list this node, or has only what our log has."""
     log = raft.log
     if snapshot.index <= log.committed:
         return False
@@ -78,7 +78,7 @@ def _restore(raft: RaftState, snapshot: RaftSnapshot) -> bool:
     return True
 
 
-# What only the leader of a term says, and how it is taken.
+# The kinds of messages that only a leader sends, with their handlers.
 LEADER_KINDS: dict[MessageKind, Callable[[RaftState, Message], None]] = {
     MessageKind.APPEND: take_append,
     MessageKind.HEARTBEAT: take_heartbeat,
@@ -130,7 +130,7 @@ def _forward_or_say(raft: RaftState, message: Message, sentence: Sentence) -> No
 
 
 def _forget_leader(raft: RaftState) -> None:
-    """Take the leader for gone, so that votes are given at once; its next word brings it back."""
+    """Treat the leader as gone, so that votes are granted at once. Its next message makes it the leader again."""
     if raft.options.lease_reads:
         # The lease promises that nobody votes while it lasts.
         raft.say(Sentence.LEADER_KEPT)

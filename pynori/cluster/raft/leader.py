@@ -1,4 +1,8 @@
-"""What a leader does with proposals, acknowledgements, reads and wishes of transfer."""
+"""How a leader handles ticks, proposals, its followers' responses, reads and requests to transfer the lead.
+
+`step_leader` dispatches each message to an `_on_*` function, through the tables at the end of this file.
+`replication.py` does the sending, and `progress.py` tracks each follower.
+"""
 
 from collections.abc import Callable
 
@@ -29,9 +33,9 @@ from pynori.cluster.raft.types import (
 
 
 def become_leader(raft: RaftState) -> None:
-    """Take the lead after a won election, with an empty entry of the new term.
+    """Become the leader after winning an election, and append an empty entry of the new term.
 
-    That entry commits whatever older leaders left on a quorum, and shows where the log stands.
+    Committing that entry also commits what earlier leaders have left in the log.
     """
     if raft.role == Role.FOLLOWER:
         raise InvariantBroken("a follower must win an election before it leads")
@@ -41,7 +45,7 @@ def become_leader(raft: RaftState) -> None:
     own = raft.tracker.progress[raft.node_id]
     own.become_replicate()
     own.recent_active = True
-    # A change may stand in the uncommitted end of the log; rather than look, wait until all of it is applied.
+    # The uncommitted end of the log may hold a membership change. Instead of searching, wait until all is applied.
     raft.pending_change_index = raft.log.last_index()
     append_own(raft, [Entry()])
     raft.say(Sentence.BECAME_LEADER, raft.node_id, raft.term)
@@ -64,14 +68,17 @@ def step_leader(raft: RaftState, message: Message) -> None:
 
 
 def tick_leader(raft: RaftState) -> None:
-    """Let a tick pass: count the quorum and give up transfers each election time, send heartbeats."""
+    """Advance a leader by one tick, and send heartbeats when they are due.
+
+    Once in each election timeout, also check that a quorum is active, and give up an unfinished transfer.
+    """
     raft.heartbeat_elapsed += 1
     raft.election_elapsed += 1
     if raft.election_elapsed >= raft.options.election_ticks:
         raft.election_elapsed = 0
         if raft.options.check_quorum:
             _check_quorum(raft)
-        # Under another leader this is NO_NODE already.
+        # Give up a transfer. If the check has made this node step down, that has reset it already.
         raft.transferee = NO_NODE
     if raft.role == Role.LEADER and raft.heartbeat_elapsed >= raft.options.heartbeat_ticks:
         raft.heartbeat_elapsed = 0
@@ -79,7 +86,7 @@ def tick_leader(raft: RaftState) -> None:
 
 
 def _check_quorum(raft: RaftState) -> None:
-    """Step down unless a quorum answered since the last count; then count anew."""
+    """Step down unless a quorum has responded since the last check. Then reset the flags for the next check."""
     if not raft.tracker.is_quorum_active():
         raft.say(Sentence.QUORUM_INACTIVE, raft.node_id)
         raft.become_follower(raft.term, NO_NODE)
@@ -133,9 +140,9 @@ def _admit_change(raft: RaftState, entry: Entry, index: int) -> Entry:
 
 
 def leave_joint_when_applied(raft: RaftState, applied: int) -> None:
-    """Propose to leave a joint membership that wants it, once everything up to its entry is applied.
+    """Propose to leave a joint membership that has `auto_leave`, once everything up to its entry is applied.
 
-    A transfer in progress refuses the proposal; the next applied entry tries again, here or at the new leader.
+    During a transfer the proposal is dropped. The next applied entry tries again, here or at the new leader.
     """
     membership = raft.tracker.membership
     if not membership.auto_leave or applied < raft.pending_change_index or raft.role != Role.LEADER:
@@ -150,7 +157,7 @@ def leave_joint_when_applied(raft: RaftState, applied: int) -> None:
 
 
 def _on_append_response(raft: RaftState, message: Message, progress: Progress) -> None:
-    """Take what a follower, or this node's own storage, says about the log it has."""
+    """Handle the response to an append, from a follower or from the local storage, and commit what is possible."""
     progress.recent_active = True
     if message.reject:
         _on_append_refused(raft, message, progress)
@@ -163,7 +170,7 @@ def _on_append_response(raft: RaftState, message: Message, progress: Progress) -
     elif progress.state == ProgressState.REPLICATE:
         progress.window.free_up_to(message.index)
     elif progress.match + 1 >= raft.log.first_index():
-        # Whatever snapshot it was that the follower has: from here on the log reaches.
+        # Whichever snapshot the follower has installed, the log has all entries after it.
         raft.say(Sentence.SNAPSHOT_RECOVERED, raft.node_id, message.source, progress)
         progress.become_probe()
         progress.become_replicate()
@@ -189,11 +196,11 @@ def _order_election(raft: RaftState, node_id: int) -> None:
 
 
 def _on_append_refused(raft: RaftState, message: Message, progress: Progress) -> None:
-    """Go back to where both logs may agree.
+    """Go back to an index at which the two logs may agree, and probe there.
 
-    The follower names its last entry that is not of a later term than the append's. Terms never fall along a log, so
-    the logs cannot agree at any of our entries of a later term than that: skip them all. Each refusal so passes over a
-    whole term, and not over one entry.
+    The follower names its last entry whose term is not above that of the rejected append. Terms never fall along a log,
+    so none of our entries of a later term than that entry's can match, and all are skipped. Each rejection thus skips a
+    whole term, not just one entry.
     """
     hint, hint_term = message.reject_hint, message.log_term
     raft.say(Sentence.REFUSAL_OF_APPEND, raft.node_id, hint, hint_term, message.source, message.index)
@@ -214,7 +221,7 @@ def _on_heartbeat_response(raft: RaftState, message: Message, progress: Progress
         send_append(raft, message.source)
     if not message.context:
         return
-    # A tick that we have not come to cannot be ours.
+    # A tick in the future cannot be from one of our heartbeats.
     tick = min(raft.read_queue.acknowledge(message.source, message.context), raft.ticks)
     progress.lease_tick = max(progress.lease_tick, tick)
     for read in raft.read_queue.take_confirmed(raft.tracker.membership):
@@ -274,7 +281,7 @@ def _answer_read(raft: RaftState, request: Message, index: int) -> None:
 
 
 def _on_snapshot_status(raft: RaftState, message: Message, progress: Progress) -> None:
-    """Take what the transport says about a snapshot: go on behind it, or from where the follower was."""
+    """Handle the transport's report on a snapshot: probe after it if it arrived, or else at the old position."""
     if progress.state != ProgressState.SNAPSHOT:
         return
     if message.reject:
@@ -287,7 +294,7 @@ def _on_snapshot_status(raft: RaftState, message: Message, progress: Progress) -
 
 
 def _on_unreachable(raft: RaftState, message: Message, progress: Progress) -> None:
-    """Take it that what was sent ahead is lost."""
+    """Go back to probing, on the assumption that the appends in flight are lost."""
     if progress.state == ProgressState.REPLICATE:
         progress.become_probe()
     raft.say(Sentence.UNREACHABLE, raft.node_id, message.source, progress)

@@ -1,9 +1,9 @@
-"""A node's whole log: what storage has and what is not durable yet, as one, with the marks that move along it.
+"""A node's whole log: the durable entries in storage and the *unstable* ones that are not durable yet, as one sequence.
 
     first .......... applied <= applying <= committed <= last
     |---- storage ---------------|----- unstable -----|
 
-Invariants: the marks never go back, and nothing at or below committed is ever overwritten.
+Invariants: `applied`, `applying` and `committed` never go back, and no committed entry is ever overwritten.
 """
 
 from collections.abc import Sequence
@@ -26,7 +26,8 @@ from pynori.cluster.raft.unstable import Unstable
 class RaftLog:
     """Stable and unstable entries as one log.
 
-    committed: a quorum has it. applying: handed out for applying. applied: the application has it.
+    Entries up to `committed` are on a quorum. Those up to `applying` have been handed to the application, and it has
+    applied those up to `applied`.
     """
 
     __slots__ = (
@@ -78,7 +79,7 @@ class RaftLog:
         return self.term(index) == term
 
     def is_up_to_date(self, index: int, term: int) -> bool:
-        """Say whether a log that ends so is at least as far as this one."""
+        """Return whether a log that ends with this index and term is at least as up to date as this one."""
         own_index, own_term = self.last_id()
         return (term, index) >= (own_term, own_index)
 
@@ -101,7 +102,7 @@ class RaftLog:
         return last
 
     def _first_conflict(self, entries: Sequence[Entry]) -> int | None:
-        """Return the position of the first entry that is not here with its term; all behind it are not either."""
+        """Return the position of the first of `entries` that this log lacks or has with another term, or None."""
         last = self.last_index()
         for position, entry in enumerate(entries):
             if entry.index > last:
@@ -114,7 +115,7 @@ class RaftLog:
         return None
 
     def append(self, entries: Sequence[Entry]) -> int:
-        """Put entries behind the committed ones; return the index of the last."""
+        """Add entries, replacing uncommitted ones from the first one's index on. Return the last index of the log."""
         if entries:
             if entries[0].index <= self.committed:
                 raise InvariantBroken(f"entry {entries[0].index} cannot be written: {self.committed} is committed")
@@ -145,9 +146,10 @@ class RaftLog:
             self.committed = index
 
     def try_commit(self, index: int, term: int) -> bool:
-        """Commit up to an entry that a quorum has, if it is of the leader's own term.
+        """Commit up to an entry that a quorum has, if it is of the leader's own term. Return whether it was committed.
 
-        An older entry on a quorum is not safe: a later leader may still lack it. It commits with the first own one.
+        An entry of an earlier term is not safe even on a quorum, since a later leader may lack it. It is committed
+        together with the first entry of the leader's term.
         """
         if index > self.committed and self.matches(index, term):
             self.commit_to(index)
@@ -171,7 +173,8 @@ class RaftLog:
     def next_committed(self, may_be_unstable: bool) -> list[Entry]:
         """Return the next entries to apply, within the bound on what is being applied.
 
-        may_be_unstable: committed entries count although this node has not written them yet; it will before it applies.
+        With `may_be_unstable`, this includes committed entries that this node has not written yet. The caller must then
+        write them before it applies them.
         """
         if not self.has_committed(may_be_unstable):
             return []

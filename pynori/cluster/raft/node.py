@@ -1,4 +1,8 @@
-"""The face of the raft core: propose, step and tick go in, Ready comes out."""
+"""`RaftNode`, the public interface of the Raft core. Proposals, messages and ticks go in, and a `Ready` comes out.
+
+Most methods only build a local message and pass it to `core.step`. The package's docstring says how to handle a
+`Ready`.
+"""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -38,7 +42,7 @@ from pynori.cluster.raft.types import (
 
 @dataclass(slots=True, frozen=True)
 class Status:
-    """What a node knows about itself; progress of the members at the leader only (not a copy: read it at once)."""
+    """A node's state, for inspection. Only a leader has `progress`, which is not a copy and must be read at once."""
 
     node_id: int
     hard_state: HardState
@@ -68,11 +72,11 @@ class RaftNode:
                 raise InvariantBroken(
                     f"the stored commit index is {stored.commit}, but the stored log ends at {log.last_index()}"
                 )
-            # The commit index is stored without a sync, so snapshot and log may know better.
+            # The commit index is stored without a sync, so the snapshot may show a higher one.
             raft.term, raft.vote, log.committed = stored.term, stored.vote, max(stored.commit, log.committed)
             raft.may_have_promised = True
         if options.applied:
-            # The same holds for the application: what it applied was committed, and stored before.
+            # So may the application, since what it has applied was committed and stored before.
             log.commit_to(options.applied)
             log.end_applying(options.applied, 0)
         raft.membership_index = log.applied
@@ -97,9 +101,9 @@ class RaftNode:
         step(self._raft, Message(MessageKind.CAMPAIGN))
 
     def propose(self, data: bytes) -> None:
-        """Propose a command; it is committed when it comes back in committed_entries, or is lost without a word.
+        """Propose a command. It either appears in `committed_entries` later, or is lost without notice.
 
-        Raises: ProposalDropped if it was certainly not taken.
+        Raises: ProposalDropped if it was certainly not accepted.
         """
         self.propose_many((data,))
 
@@ -121,10 +125,11 @@ class RaftNode:
         step(self._raft, Message(MessageKind.PROPOSE, source=self._raft.node_id, entries=(entry,)))
 
     def apply_change(self, change: MembershipChange, index: int) -> Membership:
-        """Take over a change whose entry `index` the application applies; return the membership, to be stored with it.
+        """Adopt the membership change in the entry `index`, and return the membership, to be stored with that index.
 
-        Raises: ChangeRefused if it does not fit; the application then goes on without it, as all nodes do. Superseded
-        if a snapshot came meanwhile that has this entry; the application then applies nothing more before it.
+        Raises ChangeRefused if the change does not fit the membership. The application then skips it, as on all nodes.
+        Raises Superseded if a snapshot that includes this entry has arrived meanwhile. The application must then apply
+        nothing more before that snapshot.
         """
         return apply_membership_change(self._raft, change, index)
 
@@ -141,15 +146,18 @@ class RaftNode:
         step(self._raft, message)
 
     def read_index(self, context: bytes) -> None:
-        """Ask for an index that a linearizable read must wait for; the answer has the context. It may get lost."""
+        """Ask for the index that a linearizable read must wait for. The request may get lost.
+
+        The result appears in `Ready.read_states`, with the same `context`.
+        """
         step(self._raft, Message(MessageKind.READ_INDEX, entries=(Entry(0, 0, context),)))
 
     def transfer_leader(self, node_id: int) -> None:
-        """Hand the lead to another voter, if this happens within one election time."""
+        """Ask for the lead to be transferred to another voter. The attempt is given up after one election timeout."""
         step(self._raft, Message(MessageKind.TRANSFER_LEADER, source=node_id))
 
     def forget_leader(self) -> None:
-        """Take the leader for gone, so that this node votes at once."""
+        """Treat the leader as gone, so that this node grants votes at once."""
         step(self._raft, Message(MessageKind.FORGET_LEADER))
 
     def report_unreachable(self, node_id: int) -> None:
@@ -157,7 +165,7 @@ class RaftNode:
         step(self._raft, Message(MessageKind.UNREACHABLE, source=node_id))
 
     def report_snapshot(self, node_id: int, is_delivered: bool) -> None:
-        """Say how the sending of a snapshot ended; without it a follower that lost its snapshot gets nothing more."""
+        """Report how the sending of a snapshot has ended. Otherwise a follower that missed it is sent nothing more."""
         step(self._raft, Message(MessageKind.SNAPSHOT_STATUS, source=node_id, reject=not is_delivered))
 
     def set_election_timeout(self, ticks: int) -> None:
@@ -188,7 +196,7 @@ class RaftNode:
         )
 
     def ready(self) -> Ready:
-        """Return the work that is due, and take it as accepted; end with advance(), unless storage is asynchronous."""
+        """Return the work that is due, which the caller must now do. With synchronous storage, `advance` follows."""
         if self._is_ready_out:
             raise InvariantBroken("advance() must be called before the next ready()")
         raft = self._raft
@@ -242,7 +250,7 @@ class RaftNode:
         return storage_append_response(raft.node_id, raft.term, end, snapshot)
 
     def _synchronous_messages(self, snapshot: RaftSnapshot | None, committed: Sequence[Entry]) -> list[Message]:
-        """Return what to send after storing, and keep what this node hears from itself for advance()."""
+        """Return the messages to send after storing. Those that this node sends to itself are kept for `advance`."""
         raft = self._raft
         own = [message for message in raft.durable_outbox if message.target == raft.node_id]
         answer = self._append_response(snapshot)
@@ -260,14 +268,14 @@ class RaftNode:
         snapshot: RaftSnapshot | None,
         committed: Sequence[Entry],
     ) -> list[Message]:
-        """Return what to send at once, and the orders to storage with what is to be delivered behind them."""
+        """Return the messages to send at once, and the storage orders with the responses that must wait for them."""
         raft = self._raft
         messages = raft.outbox
         if entries or hard_state is not None or snapshot is not None or raft.durable_outbox:
             responses = raft.durable_outbox
             answer = self._append_response(snapshot)
             if answer is not None:
-                # Behind our own acknowledgements: they find their entries faster while these are unstable.
+                # This comes after our own acknowledgements, which find their entries faster while those are unstable.
                 responses = [*responses, answer]
             messages.append(storage_append(raft.node_id, hard_state, entries, snapshot, responses))
         if committed:

@@ -1,11 +1,15 @@
-"""One follower as the leader sees it: how far its log agrees, what is on the way to it, how fast it may be fed.
+"""What a leader tracks about one follower: how far its log matches, and what is in flight to it.
 
-probe      one append at a time until the place is known where both logs agree
-replicate  appends are sent ahead of their acknowledgements, as many as the window allows
-snapshot   a snapshot is on its way, nothing else is sent
+A follower is in one of three states:
 
-probe --acknowledged--> replicate --refused or unreachable--> probe
-probe, replicate --entry no longer in the log--> snapshot --acknowledged or reported--> probe
+    probe      one append at a time, until the index is known up to which both logs agree
+    replicate  appends are sent ahead of their acknowledgements, as many as the window allows
+    snapshot   a snapshot is being sent, and nothing else
+
+It changes between them as follows:
+
+    probe --acknowledged--> replicate --rejected or unreachable--> probe
+    probe, replicate --entry no longer in the log--> snapshot --acknowledged or reported--> probe
 """
 
 from collections import deque
@@ -135,7 +139,7 @@ class Progress:
             raise InvariantBroken(f"append sent in state {self.state}")
 
     def can_raise_commit(self, commit: int) -> bool:
-        """Say whether telling the commit index could move the follower's: not if all it has is committed to it."""
+        """Return whether sending this commit index could advance the follower's, given what it has been sent so far."""
         return commit > self.sent_commit and self.sent_commit < self.next - 1
 
     def acknowledge(self, index: int) -> bool:
@@ -148,16 +152,16 @@ class Progress:
         return True
 
     def refuse(self, refused: int, hint: int) -> bool:
-        """Take the refusal of an append after entry `refused`; return False if it is out of date.
+        """Move `next` back after the rejection of an append after entry `refused`. Return False if that is out of date.
 
-        hint: the highest index at which the logs may agree.
+        `hint` is the highest index at which the logs may agree.
         """
         if self.state == ProgressState.REPLICATE:
             if refused <= self.match:
                 return False
             self.next = self.match + 1
         else:
-            # A prober has one append out, the one after next - 1; any other refusal is an old one.
+            # While probing, only the append after `next - 1` is in flight, so any other rejection is an old one.
             if refused != self.next - 1:
                 return False
             self.next = max(min(refused, hint + 1), self.match + 1)

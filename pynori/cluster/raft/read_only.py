@@ -1,11 +1,12 @@
-"""Reads that wait until the leader knows that it still leads.
+"""Queues linearizable reads at a leader until it has confirmed that it still leads (Raft's ReadIndex).
 
-A leader may have been replaced without having heard of it. So a read takes the commit index at its arrival, and is
-answered only after a quorum acknowledged a heartbeat that was sent later. Reads are numbered; a heartbeat carries the
-number of the newest, and one acknowledgement confirms that read and all before it.
+A leader may have been replaced without having heard of it. So a read notes the commit index at its arrival, and is
+served only after a quorum has acknowledged a heartbeat that was sent later. Reads are numbered, and the *context* of a
+heartbeat carries the number of the newest. One acknowledgement thus confirms that read and all before it.
 
-With lease reads a heartbeat carries the tick of its sending too. While a quorum has answered a heartbeat of the last
-half election time, nobody else can have been elected: who answered refuses its vote for a whole election time.
+With lease reads, the context also has the tick at which the heartbeat was sent. While a quorum has acknowledged a
+heartbeat of the last half election timeout, no other leader can have been elected, because each of those nodes grants
+no vote for a whole election timeout.
 """
 
 import struct

@@ -1,4 +1,4 @@
-"""What a node wants done, as one value, and the storage messages that carry it when writes are asynchronous."""
+"""`Ready`, the output of the Raft core, and the storage messages that carry its work when storage is asynchronous."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -18,12 +18,16 @@ from pynori.cluster.raft.types import (
 
 @dataclass(slots=True, frozen=True)
 class Ready:
-    """The work of one round; None and empty mean: nothing of this kind.
+    """The work that the caller has to do in one round. A field that is None or empty asks for nothing.
 
-    soft_state: leader or role changed. hard_state: to be stored. read_states: reads that wait for this much applied.
-    entries: to be appended to the stored log, over what stands there from the first of them on. snapshot: replaces log
-    and state machine. committed_entries: to be applied. messages: to be sent.
-    must_sync: hard state and entries must be durable, not only written, before messages are sent.
+    soft_state: the new leader and role, if either has changed.
+    hard_state: term, vote and commit index, to be stored.
+    read_states: reads that may be served once their index is applied.
+    entries: to be stored, replacing any from the first one's index on.
+    snapshot: replaces the log and the state machine.
+    committed_entries: to be applied.
+    messages: to be sent.
+    must_sync: the hard state and the entries must be durable, not only written, before the messages are sent.
     """
 
     soft_state: SoftState | None
@@ -57,12 +61,14 @@ def storage_append(
 def storage_append_response(
     own_id: int, term: int, unstable_end: tuple[int, int] | None, snapshot: RaftSnapshot | None
 ) -> Message:
-    """Return the answer that everything handed out so far is durable.
+    """Return the response which says that everything handed out so far is durable.
 
-    unstable_end: (index, term) of the log's last entry while any entry is unstable, whether this very order writes it
-    or an older one. The answer counts only at the term at which it was made: a later term may have overwritten the
-    same entries, that write may still be on its way, and letting go of them now would show what is about to be
-    overwritten. Each new term makes a new order, so an answer that counts always comes.
+    `unstable_end` is the index and term of the log's last entry if any entry is unstable, whether this order writes it
+    or an older one.
+
+    The response counts only in the term in which it was made. A later term may have overwritten the same entries, and
+    that write may still be in progress. Dropping the entries from memory would then expose stored ones that are about
+    to be replaced. Each new term makes a new order, so a response that counts always follows.
     """
     message = Message(MessageKind.STORAGE_APPEND_RESPONSE, own_id, APPEND_THREAD, term, snapshot=snapshot)
     if unstable_end is not None:

@@ -1,4 +1,4 @@
-"""How a node takes over a membership: from an applied change, a snapshot, or its storage at the start."""
+"""Puts a membership into effect on a node: from an applied change, a snapshot, or the storage at a start."""
 
 from pynori.cluster.raft.describe import Sentence, describe_membership
 from pynori.cluster.raft.membership import MembershipChange, apply_change, check_membership
@@ -22,7 +22,7 @@ def apply_membership_change(raft: RaftState, change: MembershipChange, index: in
 
 
 def switch_membership(raft: RaftState, membership: Membership) -> None:
-    """Take over a membership, and do what follows from it for the role of this node."""
+    """Adopt a membership. A leader may then step down, commit more entries, or cancel a transfer."""
     check_membership(membership)
     raft.tracker.switch(membership, raft.log.last_index())
     raft.say(Sentence.SWITCHED, raft.node_id, describe_membership(membership))
@@ -31,13 +31,13 @@ def switch_membership(raft: RaftState, membership: Membership) -> None:
     if raft.role != Role.LEADER:
         return
     if own is None or raft.is_learner:
-        # A leader that is out may still commit what it has begun, if it is not to step down at once.
+        # Unless it has to step down at once, a leader that was removed or demoted may still commit what it has begun.
         if raft.options.step_down_on_removal:
             raft.become_follower(raft.term, NO_NODE)
         return
     if not membership.voters:
         return
-    # A smaller quorum may have more entries; otherwise at least nobody new has to wait for a heartbeat.
+    # A smaller quorum may commit more entries. In any case, new members get entries without waiting for a heartbeat.
     is_more_committed = advance_commit(raft)
     broadcast_append(raft, may_be_empty=is_more_committed)
     if raft.transferee != NO_NODE and raft.transferee not in membership.all_voters():

@@ -1,4 +1,4 @@
-"""How a leader brings its log to everybody: appends, snapshots, heartbeats, and the commit index that follows."""
+"""What a leader sends to its followers (appends, snapshots and heartbeats), and how it advances the commit index."""
 
 from pynori.cluster.raft.describe import Sentence
 from pynori.cluster.raft.progress import Progress, ProgressState
@@ -7,7 +7,7 @@ from pynori.cluster.raft.types import Entry, Message, MessageKind, payload_bytes
 
 
 def append_own(raft: RaftState, proposals: list[Entry]) -> bool:
-    """Give proposals their places at the end of the leader's log; return False if too much is uncommitted.
+    """Append proposals to the leader's log. Return False, and append nothing, if too much is uncommitted.
 
     The leader acknowledges them to itself like a follower, once they are durable.
     """
@@ -26,9 +26,10 @@ def append_own(raft: RaftState, proposals: list[Entry]) -> bool:
 
 
 def send_append(raft: RaftState, node_id: int, may_be_empty: bool = True) -> bool:
-    """Send a follower what comes next, or a snapshot where the log no longer reaches back; return whether it was sent.
+    """Send a follower its next entries, or a snapshot if they are compacted. Return whether anything was sent.
 
-    may_be_empty: an append without entries still tells the commit index, and finds out where a follower stands.
+    With `may_be_empty`, an append is sent even without entries. It carries the commit index, and probes the follower's
+    log.
     """
     progress = raft.tracker.progress[node_id]
     if progress.is_paused():
@@ -54,7 +55,7 @@ def send_append(raft: RaftState, node_id: int, may_be_empty: bool = True) -> boo
 
 
 def _send_snapshot(raft: RaftState, node_id: int, progress: Progress) -> bool:
-    """Send a snapshot to a follower that is there to take it; return whether it was sent."""
+    """Send a snapshot if the follower has responded recently and a snapshot is ready. Return whether it was sent."""
     if not progress.recent_active:
         raft.say(Sentence.SNAPSHOT_TO_INACTIVE, node_id)
         return False
@@ -76,11 +77,11 @@ def broadcast_append(raft: RaftState, may_be_empty: bool = True) -> None:
 
 
 def broadcast_heartbeat(raft: RaftState) -> None:
-    """Tell everybody that the leader is there, the commit index as far as each can have it, and which reads wait."""
+    """Send each follower a heartbeat, with the commit index that it may use and the context of the waiting reads."""
     context = raft.read_queue.context(raft.ticks if raft.options.lease_reads else 0)
     for node_id, progress in raft.tracker.in_order:
         if node_id != raft.node_id:
-            # Never beyond what is known to agree: behind it the follower may hold entries of another leader.
+            # Never commit beyond `match`, since after it the follower may hold entries of another leader.
             commit = min(progress.match, raft.log.committed)
             raft.send(Message(MessageKind.HEARTBEAT, node_id, commit=commit, context=context))
             progress.sent_commit = commit

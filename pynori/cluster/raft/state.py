@@ -1,7 +1,7 @@
-"""The state of one node, and the few acts that all roles share: changing role, sending, speaking.
+"""`RaftState`, the state of one node, with the operations that all roles share: changing role, sending and logging.
 
-The acts of each role are functions over this state: `election`, `leader`, `replication`, `follower`, `reconfigure`.
-`core` says which of them a message or a tick comes to.
+The behavior of each role is a set of functions on this state, in `election`, `leader`, `replication`, `follower` and
+`reconfigure`. `core` dispatches each message and tick to them.
 """
 
 from collections.abc import Sequence
@@ -33,17 +33,20 @@ _TERMLESS_KINDS = frozenset({MessageKind.PROPOSE, MessageKind.READ_INDEX})
 class RaftState:
     """All that a node knows.
 
-    term, vote: as far as they were decided; what of it is durable says the caller of Ready.
-    leader: whom this node follows at this term, NO_NODE if nobody is known.
-    outbox: messages that may go at once. durable_outbox: answers that promise something; they go, also those to this
-        node itself, once all that was decided before them is durable: a vote that a crash forgets could be given twice.
-    pending_change_index: at or behind the last membership change that may be unapplied; no other is taken before.
-    membership_index: the tracker has the membership as of this entry, or of one before without a change between them.
-    uncommitted_bytes: a leader's estimate of proposed data without a quorum; never too high.
-    ticks: ticks since the start of the node, at least 1. is_lease_void: a transfer was ordered at this term; who got
-        the order may be elected at any time, lease or not.
-    may_have_promised: this node ran before its last start, and may have answered a leader that it no longer knows.
-    waiting_reads: reads that came before this leader committed an entry of its own term.
+    - term, vote: the current ones, which may not be durable yet.
+    - leader: the node that this one follows in this term, or NO_NODE.
+    - outbox: messages that may be sent at once.
+    - durable_outbox: responses that promise something, including those to this node itself. They are delivered only
+      once everything before them is durable, since a vote that a crash forgets could be cast twice.
+    - pending_change_index: an index at or after the last membership change that may be unapplied. No other change is
+      accepted until it is applied.
+    - membership_index: the entry as of which the tracker's membership is current.
+    - uncommitted_bytes: a leader's estimate of the proposed data that is not committed. It is never too high.
+    - ticks: the ticks since the start of the node, at least 1.
+    - is_lease_void: a transfer was ordered in this term, so its target may be elected at any time, despite the lease.
+    - may_have_promised: this node ran before its last start, and may have granted a lease to a leader that it no longer
+      knows.
+    - waiting_reads: reads that arrived before this leader committed an entry of its own term.
     """
 
     __slots__ = (
@@ -83,7 +86,7 @@ class RaftState:
         self.election_timeout = 0
 
     def say(self, sentence: Sentence, *values: object) -> None:
-        """Tell the listener, if there is one."""
+        """Pass a log line to the listener, if there is one."""
         if self.options.listener is not None:
             self.options.listener(sentence, values)
 
@@ -146,7 +149,7 @@ class RaftState:
         self.say(Sentence.BECAME_PRE_CANDIDATE, self.node_id, self.term)
 
     def restart(self, term: int) -> None:
-        """Forget everything that belonged to a role; a new term forgets the vote too."""
+        """Reset everything that belongs to a role, and enter `term`. A new term also clears the vote."""
         if self.term != term:
             self.term = term
             self.vote = NO_NODE

@@ -1,6 +1,6 @@
-"""What the core reads of a node's durable log, and the twin in memory that tests and benchmarks use.
+"""`Storage`, through which the Raft core reads a node's durable log, and an implementation in memory for tests.
 
-The core only reads. Writing what Ready hands out (and only then) is the caller's part; Ready says in which order.
+The core only reads. The caller does all writing, and writes only what a `Ready` hands out.
 """
 
 from typing import Protocol
@@ -94,7 +94,7 @@ class MemoryStorage:
         self._hard_state = state
 
     def append(self, entries: list[Entry]) -> None:
-        """Write entries behind or over those that are there; what stood behind them is gone."""
+        """Store entries, replacing all from the first one's index on. Compacted entries are skipped."""
         if entries and entries[-1].index <= self._offset:
             return
         entries = entries[max(0, self._offset + 1 - entries[0].index) :] if entries else entries

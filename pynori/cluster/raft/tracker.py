@@ -1,4 +1,4 @@
-"""The membership as a node works with it: the progress of each member, the votes of a running election."""
+"""Tracks the current membership, the replication progress of each member, and the votes of a running election."""
 
 from collections.abc import Mapping
 
@@ -25,7 +25,7 @@ class Tracker:
         self.votes: dict[int, bool] = {}
 
     def switch(self, membership: Membership, last_index: int) -> None:
-        """Take a membership over: who stays keeps its progress, who is new starts at the end of the log."""
+        """Adopt a membership. Remaining members keep their progress, and new ones are probed at the end of the log."""
         kept = self.progress
         self.progress = {}
         for node_id in sorted(membership.members()):

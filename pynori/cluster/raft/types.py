@@ -1,8 +1,8 @@
-"""The vocabulary of the raft core: entries, states, snapshots and messages, as plain values.
+"""The values and errors of the Raft core: entries, states, snapshots and messages.
 
-A value that was handed in or out belongs to everybody who holds it: nobody changes one after it was made, except that a
-message may still be given its source and term while the core puts it into its outbox. Terms and indexes count from 1;
-0 means "none yet". Node ids are positive; NO_NODE means "nobody".
+Values are shared between the core and its caller, so nobody may change one after creating it. The only exception is
+that the core fills in the source and term of a message when it sends it. Terms and indexes count from 1, and 0 means
+"none yet". Node ids are positive, and NO_NODE means "nobody".
 """
 
 from collections.abc import Sequence
@@ -121,7 +121,7 @@ RESPONSE_KINDS = frozenset({
 
 @dataclass(slots=True)
 class Entry:
-    """One place of the log. An entry with term and index 0 is a proposal that has no place yet."""
+    """An entry of the log. One with term and index 0 is a proposal that has not been appended yet."""
 
     term: int = 0
     index: int = 0
@@ -148,7 +148,7 @@ class HardState:
 
 @dataclass(slots=True, frozen=True)
 class SoftState:
-    """What the application may want to know at once and nobody stores."""
+    """The leader and this node's role. The application may want to know of changes at once, but need not store them."""
 
     leader: int = NO_NODE
     role: Role = Role.FOLLOWER
@@ -208,13 +208,14 @@ class ReadState:
 
 @dataclass(slots=True)
 class Message:
-    """Everything that nodes say to one another, to themselves and to their storage.
+    """A message between nodes, from a node to itself, or between a node and its storage.
 
-    index and log_term name the entry before `entries` in APPEND, the last entry of a candidate in VOTE, the
-    acknowledged entry in responses. reject_hint: in a refused append the place where the logs may still agree.
-    context: what a heartbeat confirms, TRANSFER_CONTEXT in a vote that the leader ordered, what is committed in a
-    refused vote.
-    responses: what a storage message wants delivered once its work is done.
+    - index and log_term: in APPEND the entry before `entries`, in VOTE the candidate's last entry, and in responses the
+      acknowledged entry.
+    - reject_hint: in a rejected append, the index at which the logs may still agree.
+    - context: in a heartbeat, the reads that it confirms; in a vote that the leader has ordered, TRANSFER_CONTEXT; in a
+      rejected vote, a committed entry.
+    - responses: the messages to deliver once a storage order has been carried out.
     """
 
     kind: MessageKind

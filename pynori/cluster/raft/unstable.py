@@ -59,12 +59,12 @@ class Unstable:
         return None if self.is_snapshot_written else self.snapshot
 
     def begin_write(self) -> None:
-        """Take all that is here as being written."""
+        """Mark everything here as handed out for writing."""
         self.write_offset = self.offset + len(self.entries)
         self.is_snapshot_written = self.snapshot is not None
 
     def end_write(self, index: int, term: int) -> None:
-        """Let go of the entries up to (index, term), which storage has and no write on the way will change."""
+        """Drop the entries up to `index`, which storage has made durable, unless that entry no longer has `term`."""
         own_term = self.term(index)
         if own_term is None:
             self._say(Sentence.UNSTABLE_MISSING, index)
@@ -78,7 +78,7 @@ class Unstable:
             self.write_offset = max(self.write_offset, self.offset)
 
     def end_snapshot_write(self, index: int) -> None:
-        """Let go of the snapshot, which storage has."""
+        """Drop the snapshot, which storage has made durable, unless it has been replaced by another."""
         if self.snapshot is not None and self.snapshot.index == index:
             self.snapshot = None
             self.is_snapshot_written = False
@@ -91,7 +91,7 @@ class Unstable:
         self.is_snapshot_written = False
 
     def append(self, entries: Sequence[Entry]) -> None:
-        """Put entries behind or over those that are here; what stood behind their first is gone."""
+        """Add entries, replacing any from the first one's index on."""
         first = entries[0].index
         end = self.offset + len(self.entries)
         if first == end:
@@ -102,7 +102,7 @@ class Unstable:
             self.offset = self.write_offset = first
         elif first < end:
             self._say(Sentence.UNSTABLE_TRUNCATED, first)
-            # Lists that were handed out keep what they held: this one is made anew.
+            # Build a new list, because lists that were handed out must not change.
             self.entries = [*self.entries[: first - self.offset], *entries]
             self.write_offset = min(self.write_offset, first)
         else:

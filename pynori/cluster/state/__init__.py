@@ -1,7 +1,7 @@
-"""The cluster's state as the rest of the server sees it: `ClusterState`, with one part for each subject.
+"""The cluster's state as the rest of the server sees it: `ClusterState`, with one component for each subject.
 
-Reads are answered from memory, but for the large tables. Every change is a command of `commands/` that the cluster
-agrees on under the next raft index. When the call returns, the change is durable and applied here.
+Reads are served from this node's copy, which is in memory except for the large tables. To make a change, a component
+proposes a command of `commands/` to the Raft log. When the call returns, the change is durable and applied here.
 """
 
 from pynori.cluster.state.cluster_state import ClusterState

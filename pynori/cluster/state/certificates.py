@@ -12,7 +12,7 @@ from pynori.cluster.state.replica import Replica
 
 
 class Rights(msgspec.Struct, frozen=True):
-    """What an administrator says about a certificate, in the words of the clients."""
+    """The name and the permissions that an administrator has given a certificate, in the terms of RavenDB's clients."""
 
     name: str
     clearance: str  # ValidUser, Operator, ClusterAdmin or ClusterNode
@@ -35,7 +35,7 @@ class Registration(msgspec.Struct, frozen=True):
 
 
 class Certificates:
-    """The registrations. The changes raise Forbidden when they concern a cluster admin and do not come from one."""
+    """The registered certificates. Changing a cluster admin's raises Forbidden unless `by_cluster_admin` is set."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
@@ -49,7 +49,7 @@ class Certificates:
         return (msgspec.convert(stored, Registration) for key, stored in table.items() if key.startswith(PREFIX))
 
     async def put(self, registration: Registration, by_cluster_admin: bool) -> None:
-        """Raises: LimitExceeded."""
+        """Register a certificate, replacing any with the same identity. Raises LimitExceeded if there are too many."""
         await self._replica.found()
         await self._propose("certificate.put", by_cluster_admin, registration=registration)
 
@@ -57,7 +57,7 @@ class Certificates:
         await self._replica.driver.propose("certificate.renewed", {"identity": identity, "thumbprint": thumbprint})
 
     async def edit(self, thumbprint: str, rights: Rights, by_cluster_admin: bool) -> None:
-        """Raises: InvalidArgument when there is no such certificate."""
+        """Change the rights of a certificate. Raises InvalidArgument if it is not registered."""
         await self._propose("certificate.edit", by_cluster_admin, thumbprint=thumbprint, rights=rights)
 
     async def delete(self, thumbprint: str, by_cluster_admin: bool) -> None:

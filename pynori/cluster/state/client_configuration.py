@@ -1,4 +1,4 @@
-"""How clients are to behave: one configuration for the whole server, and one for each database that wants its own."""
+"""The configuration that clients fetch: a server-wide one, and one for each database that overrides it."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ def is_separator(value: object) -> bool:
 
 
 class ClientConfiguration:
-    """The configurations that clients fetch. None stands for the whole server in the place of a database."""
+    """Reads and changes the configurations. A `db` of None stands for the server-wide one."""
 
     def __init__(self, replica: Replica, records: DatabaseRecords) -> None:
         self._replica = replica
         self._records = records
 
     def get(self, db: str | None = None) -> tuple[int, dict[str, Any] | None]:
-        """The etag and the configuration that hold for a database: its own, or the server's.
+        """Return the etag and the configuration that apply to a database: its own, or else the server-wide one.
 
-        The etag grows whenever the answer may change, also when a configuration goes.
+        The etag grows whenever the result may have changed, also when a configuration is removed.
         """
         stored = self._replica.tables["cluster"].get("client_configuration")
         server_etag = int(stored["Etag"]) if stored else 0
@@ -58,6 +58,6 @@ class ClientConfiguration:
             fields = {"configuration": configuration}
             index, _ = await self._replica.driver.propose("client_configuration.put", fields)
             return index
-        # A configuration that goes leaves a disabled one behind, whose etag tells clients that something has changed.
+        # A removed configuration is stored as a disabled one, whose etag tells clients that something has changed.
         value = {"Disabled": True} if configuration is None else configuration
         return await self._records.update(db, lambda record: record.update(Client=dict(value)))

@@ -1,6 +1,12 @@
 """This node's copy of the cluster's state: creates its components, opens and closes them, and joins other clusters.
 
-A new node is passive: it has no cluster. It founds one with itself as node A, or waits for the leader of another one.
+`ClusterState` connects the Raft driver, the gossip, and one component for each subject, such as `records` and
+`certificates`. It tells listeners of each applied change, and tracks the *level* of each other node, which says which
+commands its version knows (`commands/levels.py`).
+
+A new node is *passive*: it belongs to no cluster. It either founds one with itself as node A, or is invited into
+another. A node that is removed from its cluster becomes passive again. Joining, being removed and recovering from a
+failed write each replace the driver with a new one.
 """
 
 from __future__ import annotations
@@ -142,7 +148,7 @@ class ClusterState(Replica):
         operation_ms: int = limits.PROPOSAL_WAIT_MS,
         trusts_power_cuts: bool = True,
     ) -> ClusterState:
-        """Open the state in `directory`, made when it is not there; None: in memory."""
+        """Open the state in `directory`, and create it if it is missing. With None, the state is kept in memory."""
         try:
             store = await asyncio.get_running_loop().run_in_executor(None, Store.open, directory, key)
             return await cls.over(store, clock, rand, election_ms, probe_ms, directory, operation_ms, trusts_power_cuts)
@@ -162,7 +168,7 @@ class ClusterState(Replica):
         operation_ms: int = limits.PROPOSAL_WAIT_MS,
         trusts_power_cuts: bool = True,
     ) -> ClusterState:
-        """The state that `store` holds, whose folder is `directory`. The state closes the store."""
+        """Start from an open store whose folder is `directory`. The returned state owns the store, and closes it."""
         loaded = await asyncio.get_running_loop().run_in_executor(None, _load, store, rand)
         state = cls(store, loaded, directory, clock, rand, election_ms, probe_ms, operation_ms, trusts_power_cuts)
         await state.recovery.start()
@@ -177,7 +183,7 @@ class ClusterState(Replica):
         await self.driver.close()
 
     async def recover(self) -> None:
-        """After a failed write: begin again from what the disk holds, as a restart would. Raises: EngineError."""
+        """Start again from what the disk holds after a failed write, as a restart would. Raises: EngineError."""
         if self._is_moving:
             return
         self._is_moving = True
@@ -198,7 +204,7 @@ class ClusterState(Replica):
         self._change_listeners.add(listener)
 
     def register_report_receiver(self, receive: Callable[[bytes], None]) -> None:
-        """Take the one receiver of other nodes' reports. If it refuses a report, the channel of the sender ends."""
+        """Set the function that gets other nodes' reports. If it rejects one by raising, the sender's channel ends."""
         self._receive_report = receive
 
     def listen_to_nodes(self, listener: Callable[[], None]) -> None:
@@ -206,6 +212,7 @@ class ClusterState(Replica):
         self._node_listeners.add(listener)
 
     def _published(self, changed: Changed) -> None:
+        """React to applied changes, above all those of the topology, and tell the listeners."""
         self.recovery.note_applied_index()
         if topology.KEY in changed:
             self._name_peers()
@@ -222,7 +229,7 @@ class ClusterState(Replica):
     # ------------------------------------------------------------ the other nodes
 
     def _take_part(self) -> None:
-        """Begin to speak with the other nodes."""
+        """Connect the callbacks of a new driver, and start it and the gossip."""
         driver = self.driver
         driver.on_publish = self._published
         driver.on_leader = self._leader_changed
@@ -244,7 +251,7 @@ class ClusterState(Replica):
         self.tls = self.driver.transport.tls = tls
 
     def _hello(self) -> dict[str, Any]:
-        """What this node says of itself to the others."""
+        """Return the hello with which this node opens a channel to another. PROTOCOL.md describes its fields."""
         topology_id = self.topology_id or self._node["topology_id"]
         node_id = self.driver.node_id
         return {
@@ -276,7 +283,7 @@ class ClusterState(Replica):
             )
 
     def nodes_below(self, level: int) -> list[str]:
-        """The tags of the nodes that have told a lower level. One that has told none since this start is not listed."""
+        """Return the tags of the nodes that have reported a lower level since this node started."""
         nodes = topology.nodes(self.topology)
         return [tag for tag, node in nodes.items() if self._levels.get(node["id"], LEVEL) in range(level)]
 
@@ -306,6 +313,7 @@ class ClusterState(Replica):
         return level <= self.used_level or (level <= LEVEL and self.knows_all_levels() and not self.nodes_below(level))
 
     def _name_peers(self) -> None:
+        """Pass the current list of other nodes to the transport, the recovery guard and the gossip."""
         nodes = topology.nodes(self.topology)
         others = {tag: node for tag, node in nodes.items() if node["id"] != self.driver.node_id and node["url"]}
         self.driver.transport.set_peers({node["id"]: node["url"] for node in others.values()})
@@ -315,13 +323,13 @@ class ClusterState(Replica):
         self.gossip.clock_watch.set_nodes(others.keys(), len(self.driver.membership.voters))
 
     def announced(self, url: str) -> None:
-        """This node listens at `url`: now others can be told where it is reached."""
+        """Record the address at which this node now listens, and start to connect to the others."""
         self.url = url
         self.driver.transport.open_all()
         self.gossip.start_probing()
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """Another node opens a channel for Raft. Raises: Forbidden when it is not of this cluster."""
+        """Return the channel for Raft that another node opens. Raises Forbidden if it is of another cluster."""
         channel = self.driver.transport.accept(hello, topology.is_removed(self.topology, hello.get("id")))
         if isinstance(node_id := hello.get("id"), int):
             self._levels[node_id] = level = hello.get("level", 1)
@@ -342,18 +350,19 @@ class ClusterState(Replica):
         return all(max(self.used_level, noted_levels.get(node_id, 0)) >= level for node_id in others)
 
     def accept_state(self, hello: dict[str, Any]) -> Channel:
-        """Another node is about to send its whole state. Raises: Forbidden, Unavailable."""
+        """Return the channel on which another node sends a snapshot. Raises: Forbidden, Unavailable."""
         return self.driver.accept_state(hello)
 
     # ------------------------------------------------------------ to another cluster
 
     async def begin_anew(self, topology_id: str, tag: str) -> int:
-        """Leave the cluster of one that this node is, and wait for the leader of another cluster.
+        """Accept an invitation: discard this node's state, wait for the other cluster's leader, and return the raft id.
 
-        Returns the new raft id. An invitation may come to nothing, and a node that was removed before it knew the
-        others never hears of it: so a node that waits already and hears no leader may be invited again. If it has never
-        heard of any, it keeps its id for the same cluster, since the first invitation may still come to something.
-        Raises: OperationFailed when this node has a cluster of its own.
+        A node that is already waiting and hears no leader may be invited again. The earlier invitation may have failed,
+        or the node may have been removed before it knew the others, in which case nobody tells it. If it has never
+        heard a leader, it keeps its id for the same cluster, since the first invitation may still succeed.
+
+        Raises: OperationFailed if this node cannot join (see `obstacle_to_joining`).
         """
         old = self.driver
         if obstacle := self.obstacle_to_joining():
@@ -383,6 +392,7 @@ class ClusterState(Replica):
         return ""
 
     def _handle_removal_notice(self, sender: int) -> None:
+        """Handle a peer's claim that this node was removed. `removal_notices.py` decides whether to believe it."""
         driver = self.driver
         if not self._notices.has_any and not self.has_run_on:
             self._notices.came_before_leader = True
@@ -401,6 +411,7 @@ class ClusterState(Replica):
         return has_rival or (self.driver.leaders.has_any and not self._notices.came_before_leader)
 
     async def _leave_unless_a_peer_has_run_on(self, sender: int) -> None:
+        """Turn passive after a notice that came before any leader, unless a peer reports `has_run_on`."""
         driver, nodes = self.driver, topology.nodes(self.topology).values()
         peers = {node["id"]: node["url"] for node in nodes if node["id"] not in (driver.node_id, sender)}
 
@@ -435,9 +446,10 @@ class ClusterState(Replica):
         await self._become(node, Membership(frozenset((node_id,))), 1, keeps_copy=True)
 
     def refuse_after_removal(self, unless_tag: str = "") -> None:
-        """Raise OutcomeNotKnown if this node has turned passive, so that its empty tables tell nothing of the cluster.
+        """Raise OutcomeNotKnown if this node was removed, since its empty tables then say nothing about the cluster.
 
-        Administrative requests call it after they have waited. unless_tag: the node whose removal is the request.
+        Administrative requests call this after they have waited. A request to remove a node passes its tag as
+        `unless_tag`, and gets no error if that was this node.
         """
         if self.was_removed and self.is_passive and unless_tag != self._removed_tag:
             raise OutcomeNotKnown("this node was removed from its cluster meanwhile. Ask one of the members.")
@@ -467,7 +479,7 @@ class ClusterState(Replica):
             self._is_moving = False
 
     def _continue_from(self, loaded: Loaded) -> Changed:
-        """Take part with a new driver; returns the keys that the tables had."""
+        """Replace the tables with the loaded ones, and start a new driver. Return the tables' previous keys."""
         assert loaded.node is not None
         before = {(name, key) for name, table in self.tables.items() for key in table}
         for name, table in self.tables.items():
@@ -500,5 +512,5 @@ def _load(store: Store, rand: Rand) -> Loaded:
 
 
 def _new_id(rand: Rand) -> int:
-    """A raft id that no node ever had."""
+    """Return a random raft id of 56 bits, which is never 0."""
     return int.from_bytes(rand.random_bytes(7), "big") | 1

@@ -36,7 +36,7 @@ class ObjectOnly(msgspec.Struct):
 
 
 class CompareExchange:
-    """The values of all databases. request: see `Replica.propose_once`."""
+    """Reads and changes the values of all databases. `Replica.propose_once` explains the argument `request`."""
 
     def __init__(self, replica: Replica, clock: Clock) -> None:
         self._replica = replica
@@ -50,7 +50,10 @@ class CompareExchange:
         return None if data is None else read_stored(data)
 
     def restored_guard(self, db: str, id: str) -> int:
-        """The index of a document's guard if a restore has made it, else 0. No change vector names such an index."""
+        """Return the index of a document's guard if a restore has created it, and otherwise 0.
+
+        The document's change vector does not name such an index, so a client cannot know it.
+        """
         record = self._replica.record(db)
         if RESTORED_AT not in record:
             return 0
@@ -58,9 +61,9 @@ class CompareExchange:
         return index if data and (index := read_stored(data).index) <= record[RESTORED_AT] else 0
 
     def object_text(self, db: str, key: str) -> bytes | None:
-        """The JSON of the object under a key, as scripts get it.
+        """Return the JSON of the object under a key, as scripts get it, or None if there is none.
 
-        None when there is none: also where no key can be like this, and in a database that is being deleted.
+        An invalid key, or a database that is being deleted, also gives None.
         """
         try:
             stored = self.get(db, key)
@@ -69,7 +72,7 @@ class CompareExchange:
         return None if stored is None else bytes(msgspec.json.decode(stored.value, type=ObjectOnly).object)
 
     def watch(self, group: str, watcher: Callable[[], None]) -> Callable[[], None]:
-        """Have `watcher` called when values of a group have changed. Returns what ends that."""
+        """Call `watcher` whenever values of a group have changed. Return a function that ends the watch."""
         watchers = self._watchers.setdefault(group, [])
         watchers.append(watcher)
 
@@ -86,7 +89,10 @@ class CompareExchange:
         return self._unchanged_since.setdefault(group, raft_index)
 
     def changed(self, changed: Changed) -> None:
-        """Called with all changes of the state. When it came as a whole, only the counts say that there are others."""
+        """Tell the watchers of the groups whose values have changed. This is called for every change of the state.
+
+        After a snapshot, `changed` lists only the small tables, so a group's count stands for its values.
+        """
         counts = self._replica.tables[COUNTS]  # a deleted database has none
         groups = {group_of(key) for table, key in changed if table == VALUES}
         for group in groups | {key for table, key in changed if table == COUNTS}:
@@ -97,7 +103,10 @@ class CompareExchange:
                 watcher()
 
     def scan(self, db: str, prefix: str, skip: int, count: int, after: str = "") -> list[StoredValue]:
-        """Values whose keys begin with `prefix`, by key: `count` of them, behind the key `after` and `skip` more."""
+        """Return up to `count` values whose keys begin with `prefix`, in key order.
+
+        The page begins after the key `after`, and skips `skip` further values.
+        """
         return read_all_stored(self.rows(db, prefix, skip, count, after))
 
     def rows(self, db: str, prefix: str, skip: int, count: int, after: str = "") -> list[bytes]:
@@ -114,7 +123,10 @@ class CompareExchange:
     async def put(
         self, db: str, key: str, index: int, value: bytes, expires: int = 0, request: str = ""
     ) -> ExchangeOutcome:
-        """Write a value if its present index is `index`; 0: if there is none. value: JSON text; expires: ticks."""
+        """Write a value if its present index is `index`, or if that is 0 and there is none.
+
+        `value` is JSON text. `expires` is in ticks, and 0 means never.
+        """
         fields = {"database": db, "key": check_key(key), "index": index, "value": value.decode(), "expires": expires}
         _, outcome = await self._replica.propose_once(request, "compare_exchange.put", fields, 2)
         assert isinstance(outcome, ExchangeOutcome)
@@ -128,9 +140,9 @@ class CompareExchange:
         return outcome
 
     async def expire(self) -> int:
-        """Have the values removed that have expired, a bounded number by each command; returns how many went."""
+        """Remove the expired values, a bounded number with each command, and return how many there were."""
         until, removed = wire_ticks(self._clock.now()), 0
-        # Nobody is asked when nothing is due, which is so nearly always.
+        # Check locally first, because nearly always nothing is due, and no command is needed.
         while any(expiring(key)[0] <= until for key, _ in self._replica.store.scan(EXPIRY, "", limit=1)):
             fields = {"until": until, "count_max": limits.COMPARE_EXCHANGE_EXPIRE_STEP}
             removed += (await self._replica.driver.propose("compare_exchange.expire", fields))[1]

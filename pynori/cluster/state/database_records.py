@@ -20,18 +20,19 @@ from pynori.runtime.system.rand import Rand, base64_id
 
 
 class DatabaseRecords:
-    """Databases as the cluster knows them; `server.databases` has those that are open here.
+    """Reads and changes the records. (`server.databases` manages the databases that are open on this node.)
 
-    A name may be spelt in any case. What takes the name of a database raises DatabaseDoesNotExist, unless it says
-    otherwise.
+    Names are case-insensitive. A method that takes the name of a missing database raises DatabaseDoesNotExist, unless
+    it says otherwise.
     """
 
     def __init__(self, replica: Replica, rand: Rand, supports: Callable[[int], Awaitable[bool]]) -> None:
-        """supports: tells whether all nodes know the commands of a level."""
+        """`supports` tells whether all nodes know the commands of a level."""
         self._replica = replica
         self._supports = supports
         self._rand = rand
-        # Changes of one record take turns here, so that they do not have to be repeated; gone when nobody holds one.
+        # A lock for each record, so that this node's updates do not conflict and have to be repeated. A lock disappears
+        # when nobody uses it.
         self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._topologies: dict[str, Topology] = {}  # as last read, by lower-case name
         self._creation_checks: list[Callable[[], None]] = []
@@ -61,7 +62,7 @@ class DatabaseRecords:
         return records.complete(self._replica.record(name)) if self.has(name) else None
 
     def shared(self, name: str) -> Record:
-        """The record as it is stored, without the cost of a copy: not to be changed."""
+        """Return the stored record itself, which saves a copy. The caller must not change it."""
         return self._replica.record(name)
 
     def is_encrypted(self, name: str) -> bool:
@@ -98,7 +99,7 @@ class DatabaseRecords:
         return self._replica.node_tag in self.instances(name)
 
     def group_id(self, name: str) -> str:
-        """What tells a database from another one that has or had its name."""
+        """Return the id of a database's group, which tells it from an earlier or later database of the same name."""
         return records.group_id(self._replica.record(name))
 
     def topologies(self) -> dict[str, Topology]:
@@ -112,10 +113,11 @@ class DatabaseRecords:
     # ------------------------------------------------------------ changing
 
     async def create(self, given: dict[str, Any], replication_factor: int) -> tuple[int, Record]:
-        """Add a database on the nodes that are named, or on as many as wanted. Each node makes its own files.
+        """Create a database on the nodes that `given` names, and on others up to the replication factor.
 
-        Returns the raft index and the complete record. Raises: AlreadyExists, InvalidArgument when there are not so
-        many nodes.
+        Returns the raft index and the complete record. Each node creates its own files afterwards.
+
+        Raises: AlreadyExists; InvalidArgument if the cluster has too few nodes.
         """
         self.check_creation()
         replica = self._replica
@@ -123,7 +125,7 @@ class DatabaseRecords:
         ids = (base64_id(self._rand), base64_id(self._rand))
         named = database_topology.named_members(Topology.of_record(given))
         nodes, mine = topology.nodes(replica.topology), replica.node_tag
-        # A node that is about to vote has enough to do; of equals this one comes first, whom the client knows.
+        # Nodes that are still catching up come last. Among equals this node comes first, since the client knows it.
         candidates = sorted(nodes, key=lambda tag: (nodes[tag]["role"] == topology.PROMOTABLE, tag != mine))
         record = records.new_record(given, named, ids)
         fields = {"record": record, "factor": replication_factor, "candidates": candidates, "away": replica.away()}
@@ -131,9 +133,9 @@ class DatabaseRecords:
         return index, records.complete(replica.record(record["DatabaseName"]))
 
     async def update(self, name: str, change: Callable[[Record], None]) -> int:
-        """Run `change` on a copy of the complete record and store what it leaves; returns the raft index.
+        """Let `change` modify a copy of the complete record, store the result, and return the raft index.
 
-        `change` may be called again on a newer copy. What it raises is raised here, and nothing changes.
+        After a concurrent update, `change` is called again on a newer copy. If it raises, nothing is changed.
         """
         async with self._turns.setdefault(name.lower(), asyncio.Lock()):
             for tries_left in reversed(range(limits.RECORD_UPDATE_TRIES_MAX)):
@@ -151,10 +153,10 @@ class DatabaseRecords:
         raise AssertionError("RECORD_UPDATE_TRIES_MAX is at least 1")
 
     async def change_topology(self, name: str, change: Callable[[Topology], Topology]) -> int:
-        """Store what `change` makes of the topology of a database; returns the raft index.
+        """Store the topology that `change` returns for the current one, and return the raft index.
 
-        `change` may be called again on a newer one. What it raises is raised here, and nothing changes. It must not
-        drop an instance: that takes a hand-over, and `remove_instance`.
+        After a concurrent change, `change` is called again. If it raises, nothing is changed. It must not drop an
+        instance: that takes a hand-over, and `remove_instance`.
         """
         for tries_left in reversed(range(limits.RECORD_UPDATE_TRIES_MAX)):
             before = self.topology(name)
@@ -186,7 +188,8 @@ class DatabaseRecords:
             fields |= {"hard": hard, "covered": step.covered, "shrinks": shrinks, "reason": reason, "at": at}
             await self._replica.driver.propose("database.remove_instance", fields)
             return
-        # Of the earlier commands only the supervisor's both checks the topology and deletes files.
+        # Some node is too old for that command, so use earlier ones. Of those, only the supervisor's both checks the
+        # topology and deletes files.
         changed = database_topology.hand_over(before, tag, step.keeper, shrinks)
         is_suspended = (self._replica.tables["cluster"].get(supervisor.SETTINGS) or {}).get("suspended")
         if hard and step.covered is not None and not is_suspended:
@@ -211,11 +214,12 @@ class DatabaseRecords:
         self, name: str, hard: bool, nodes: list[str] | None = None, spared: list[str] | None = None,
         keeps_permissions: bool = False, expected_index: int | None = None,
     ) -> tuple[int, bool]:  # fmt: skip
-        """Delete a database, or its instances on some nodes; returns the raft index and whether there was any.
+        """Delete a database, or its instances on `nodes`. Return the raft index, and whether there was any.
 
-        hard: the files go too, but on the nodes `spared`. Each node removes its own files, see `InstanceFiles`.
-        keeps_permissions: certificates go on naming it, for the next attempt after a failed creation or restore.
-        expected_index: raise RaftConcurrency unless the topology has this stamp; checked if all nodes have level 4.
+        With `hard`, each node that is not in `spared` removes its files too (see `InstanceFiles`). With
+        `keeps_permissions`, certificates keep their access to the name, for the next attempt after a failed creation or
+        restore. With `expected_index`, RaftConcurrency is raised unless the topology has that stamp, but this is
+        checked only if all nodes have level 4.
         """
         fields: dict[str, Any] = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
         fields |= {"keeps_permissions": True} if keeps_permissions else {}
@@ -227,7 +231,7 @@ class DatabaseRecords:
         return index, bool(found)
 
     async def purge(self) -> None:
-        """Remove what deleted databases have left behind; a step at a time, so that others come in between."""
+        """Remove the values that deleted databases have left, in steps, so that other commands can come in between."""
         for group in list(self._replica.tables["purging"]):
             while not (await self._replica.driver.propose("compare_exchange.purge", {"group": group}))[1]:
                 pass

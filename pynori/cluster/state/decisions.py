@@ -1,4 +1,4 @@
-"""Decisions of the supervisor: they change topologies of databases, and are kept with their reasons for people."""
+"""Stores the supervisor's decisions, which change the topologies of databases, and lists them for operators."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ class Decisions:
         self._replica = replica
 
     async def propose(self, change: Change, at: str, term: int) -> None:
-        """Store what the supervisor has decided for a database. at: the time of day, for people.
+        """Store what the supervisor has decided for a database in `term`. `at` is the time that operators see.
 
-        Raises: RaftConcurrency when the topology has changed since, or another node leads; OperationFailed when the
-        supervisor is suspended.
+        Raises: RaftConcurrency if the topology or the term has changed since; OperationFailed if the supervisor is
+            suspended.
         """
         fields = {
             "name": change.name, "expected_index": change.expected_index, "topology": change.topology.stored,
@@ -43,6 +43,6 @@ class Decisions:
         return bool((self._replica.tables["cluster"].get(SETTINGS) or {}).get("suspended"))
 
     async def suspend(self, is_suspended: bool) -> None:
-        """Have the supervisor decide nothing, or go on."""
+        """Suspend the supervisor, or resume it."""
         await self._replica.found()
         await self._replica.driver.propose("supervisor.suspend", {"suspended": is_suspended})

@@ -12,10 +12,10 @@ from pynori.cluster.state.replica import Replica
 
 
 class Definitions:
-    """What databases define for their queries."""
+    """Reads and changes the definitions. `kind` is "Analyzers" or "Sorters"."""
 
     def __init__(self, replica: Replica, supports: Callable[[int], Awaitable[bool]]) -> None:
-        """supports: tells whether all nodes know the commands of a level."""
+        """`supports` tells whether all nodes know the commands of a level."""
         self._replica = replica
         self._supports = supports
 
@@ -43,7 +43,10 @@ class Definitions:
         return found
 
     def registered(self, kind: str, db: str | None) -> dict[str, str]:
-        """The code of analyzers or sorters by name. Those of a database hide those of all; db: None for the latter."""
+        """Return the code of the analyzers or sorters that a database can use, by name.
+
+        Its own hide server-wide ones of the same name. If `db` is None, only the server-wide ones are returned.
+        """
         found: dict[str, Any] = dict(self._replica.tables["cluster"].get(kind.lower()) or {})
         for name, each in (self._replica.record(db).get(kind) or {}).items() if db is not None else ():
             shared = next((other for other in found if other.lower() == name.lower()), None)

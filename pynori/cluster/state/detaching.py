@@ -1,4 +1,7 @@
-"""Makes a copy of a node a cluster of its own that touches neither its original's peers nor its targets."""
+"""Turns a copy of a node into a separate cluster, which contacts neither the original's peers nor its tasks' targets.
+
+This is a re-formation (`reforming.py`) that also gives the cluster and the server new ids, and disables all tasks.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ from pynori.runtime.system.rand import Rand, guid
 
 
 def plan_detachment(store: Store, plan: Reformation, rand: Rand) -> list[str]:
-    """Extend a re-formation by new ids for cluster and server, and disable all tasks. Return their names. Blocks."""
+    """Add the changes of a detachment to `plan`, and return the names of the tasks that it disables. Blocks."""
     loaded = store.load(SMALL_TABLES)
     assert loaded.node is not None
     view = View(loaded.tables, {}, store, plan.round.applied_term)
@@ -23,7 +26,7 @@ def plan_detachment(store: Store, plan: Reformation, rand: Rand) -> list[str]:
     topology_id = guid(rand)
     view.put("cluster", "identity", {"topology_id": topology_id})
     view.put(*topology.KEY, {**view.get(*topology.KEY), "removed": []})
-    # The slots are the original's. An entry would have this node drop one when its task is deleted.
+    # The replication slots belong to the original. With an entry, this node would drop a slot when its task is deleted.
     view.delete("cluster", cdc_slots.KEY)
     disabled = _disable_server_wide_tasks(view)
     for key in sorted(view.keys("records")):
@@ -39,7 +42,10 @@ def plan_detachment(store: Store, plan: Reformation, rand: Rand) -> list[str]:
 
 
 def _disable_server_wide_tasks(view: View) -> list[str]:
-    """Return the names of the snapshot schedules. Those of the backups are listed with their copies in the records."""
+    """Disable the server-wide backups and the snapshot schedules, and return the names of the schedules.
+
+    The caller lists the backups, when it disables their copies in the records.
+    """
     if server_wide := view.get("cluster", backups.SERVER_WIDE):
         view.put("cluster", backups.SERVER_WIDE, list(map(_disabled, server_wide)))
     schedules = view.get("cluster", keyvalue.SCHEDULES) or {}

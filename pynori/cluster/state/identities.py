@@ -1,4 +1,4 @@
-"""Identities: numbers under a name, each given once in a database."""
+"""Identities: the named counters of a database from which ids are generated. Each number is issued once."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pynori.cluster.state.replica import Replica
 
 
 class Identities:
-    """The identities of all databases. request: see `Replica.propose_once`."""
+    """Reads and advances the identities of all databases. `Replica.propose_once` explains the argument `request`."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
@@ -20,7 +20,10 @@ class Identities:
         return int(first)
 
     async def seed(self, db: str, name: str, value: int, force: bool = False, request: str = "") -> int:
-        """Set an identity so that the next one is `value` + 1, downwards only by force; returns what holds now."""
+        """Set an identity so that its next number is `value` + 1, and return its last number afterwards.
+
+        It is lowered only with `force`.
+        """
         fields = {"database": db, "name": name, "value": value, "force": force}
         _, now = await self._replica.propose_once(request, "identity.seed", fields)
         return int(now)
@@ -30,7 +33,7 @@ class Identities:
         return bool(request) and self._replica.store.get(requests.TABLE, request) is not None
 
     def last(self, db: str) -> dict[str, int]:
-        """The last value of each identity of a database, by name with its bar: {"users|": 3}."""
+        """Return the last value of each identity of a database, by its name with a final "|": {"users|": 3}."""
         prefix = plain_name(db).lower() + "/"
         return {
             key.removeprefix(prefix): int(value)

@@ -15,7 +15,7 @@ OPERATION = "identity"
 
 
 class Identity(msgspec.Struct, frozen=True):
-    """Who a node is. One below level 4 does not say, and has these defaults."""
+    """A node's response to the question who it is. A node below level 4 cannot respond, and gets the defaults."""
 
     topology: str = ""  # the id of its cluster
     id: int = 0  # its raft id

@@ -1,4 +1,7 @@
-"""Which files the nodes have still to make for new instances of databases, and to remove for deleted ones."""
+"""Tells which nodes still have to create or remove the files of database instances, and records when this node has.
+
+`commands/instance_files.py` describes the notes in the cluster's state that these methods read.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from pynori.cluster.state.replica import Replica
 
 
 class InstanceFiles:
-    """What nodes have still to do about files of databases. A node says here what it has done."""
+    """The pending creations and removals of database files, on all nodes."""
 
     def __init__(self, replica: Replica) -> None:
         self._replica = replica
@@ -25,7 +28,7 @@ class InstanceFiles:
         return self._replica.node_tag in self.unmade_on(name)
 
     async def made(self, name: str) -> None:
-        """This node has made the files of its new instance."""
+        """Tell the cluster that this node has created the files of its new instance."""
         group = records.group_id(self._replica.record(name))
         fields = {"name": name, "group": group, "node": self._replica.node_tag}
         await self._replica.driver.propose("database.created", fields, 2)
@@ -37,19 +40,22 @@ class InstanceFiles:
         return instance_files.unremoved(self._replica.tables["deleting"].get(name.lower()))
 
     def deleted_here(self, name: str) -> str | None:
-        """The name of a database as it was spelt, if this node has still to remove files of a deleted instance."""
+        """Return a database's name in its own spelling if this node still has to remove its files, or None."""
         if self._replica.node_tag not in self.deletions(name):
             return None
         return str(self._replica.tables["deleting"][name.lower()]["name"])
 
     def covered(self, name: str) -> str | None:
-        """The change vector of what the others have of a deleted instance here; None: all of its files go."""
+        """Return the change vector that other instances have of the one that was deleted here.
+
+        The files must be kept if they hold anything beyond it. None means that they are removed in any case.
+        """
         note = self._replica.tables["deleting"].get(name.lower()) or {}
         found: str | None = note.get("covered", {}).get(self._replica.node_tag)
         return found
 
     async def removed(self, name: str) -> None:
-        """This node has removed the files of its deleted instance."""
+        """Tell the cluster that this node has removed the files of its deleted instance."""
         tag = self._replica.node_tag
         deletion = self.deletions(name).get(tag)
         if deletion is not None:

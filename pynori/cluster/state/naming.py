@@ -1,4 +1,7 @@
-"""Keeps the names of the nodes current. The cluster knows the NodeIds of the nodes that run the key-value service."""
+"""Keeps a current `NodeNames`, which translates the tags of nodes in messages to the names that operators gave them.
+
+Such a name is a NodeId. The cluster's state has those of the nodes that run the key-value service.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +28,7 @@ class Naming:
             self._read()
 
     def _read(self) -> None:
+        """Rebuild `names`. A removed node keeps its name until another node has its tag or its NodeId."""
         known = self._table.get(topology.KEY[1], {"nodes": {}})
         registered = self._table.get(keyvalue.NODES, {}).get("nodes", {})
         node_ids = self._node_ids | {int(raft_id): node["name"] for raft_id, node in registered.items()}

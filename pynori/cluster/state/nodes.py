@@ -1,8 +1,11 @@
-"""Nodes join, are promoted, demoted and removed. Any node of the cluster can be asked to do it.
+"""Adds, promotes, demotes and removes the nodes of the cluster. Any node can be asked to do that.
 
-A node joins in two steps. First a member invites it over a channel of its own: the node leaves the cluster of one that
-it is, and answers with a new raft id. Then the cluster takes it in as a node that only listens. When it has caught up,
-the leader makes it a voter, unless it is to be a watcher.
+A node joins in steps. First a member *invites* it over a separate channel: the node discards its own state, and
+responds with a new raft id. Then the cluster adds it as a learner, which receives the log but does not vote. When it
+has caught up, the leader makes it a voter, unless it is to be a watcher.
+
+A removal begins with a *roll call* (`roll_call.py`), which checks that a live majority will remain. The node is then
+*vacated*, which means that its database instances are handed over, and finally it is taken out of Raft's membership.
 """
 
 from __future__ import annotations
@@ -40,17 +43,17 @@ class Introductions(Protocol):
     """How a secured cluster and a new node learn each other's certificates, by their fingerprints."""
 
     def fingerprints(self) -> list[str]:
-        """Those of this cluster's nodes."""
+        """Return the fingerprints of this cluster's nodes."""
 
     async def meet_cluster(self, fingerprints: list[str]) -> str:
-        """Trust those of the cluster that this node joins. Returns its own."""
+        """Trust the fingerprints of the cluster that this node joins, and return this node's own."""
 
     async def meet_node(self, node_id: int, fingerprint: str) -> None:
-        """Have the cluster trust that of a node, from when it is in the topology."""
+        """Make the cluster trust a node's fingerprint, from the time that the node is in the topology."""
 
 
 class Nodes:
-    """Changes of the cluster's nodes, and this node's answer when it is asked to join one."""
+    """Changes the cluster's nodes, and responds when this node is invited into a cluster."""
 
     def __init__(
         self,
@@ -72,7 +75,7 @@ class Nodes:
         self._tasks.start("promotion of nodes", self._promote_who_has_caught_up())
 
     def announced(self) -> None:
-        """This node is reached at `state.url`. It tells the others when they know another address."""
+        """Start to keep this node's address in the topology equal to `state.url`, at which it now listens."""
         self._tasks.start("address of this node", self._tell_when_moved())
 
     async def stop(self) -> None:
@@ -135,7 +138,11 @@ class Nodes:
         return level if isinstance(level := response.get("level"), int) else 0
 
     async def _require_shard_commands(self, url: str) -> None:
-        """The log has commands that would stop an older node."""
+        """Raise OperationFailed if a node is too old for the key-value service, whose commands in the log would stop
+        it.
+
+        The operation `seed` came with that service, so it serves as the test.
+        """
         try:
             await ask_node(url, SEED_OPERATION, {}, self._state.tls)
         except ChannelClosed as error:
@@ -154,12 +161,15 @@ class Nodes:
         is_lost: bool = False,
         on_loss: Callable[[str], None] = lambda loss: None,
     ) -> int:
-        """Take a node out of the cluster and of all groups of databases. It is passive then, and keeps its files.
+        """Remove a node from the cluster and from all database groups. It becomes passive, and keeps its files.
 
-        drain: its shards move to other nodes first, and the cluster's leader removes it then. Returns how many it
-        still holds after SHARD_DRAIN_WAIT_MS; 0: it was removed. force, is_lost: see `Terms`.
-        on_loss: is told each database or writes that were given up.
-        Raises: OperationFailed when the live majority, or without `force` a write or a database, would be lost.
+        With `drain`, a node of the key-value service first has its shards moved away, and the cluster's leader removes
+        it afterwards. The result is the number of shards that it still holds after SHARD_DRAIN_WAIT_MS, or 0 if it was
+        removed.
+
+        `Terms` explains `force` and `is_lost`. `on_loss` is called with a description of any data that was given up.
+
+        Raises: OperationFailed if the live majority would be lost, or without `force` a write or a database.
         """
         state = self._state
         await state.driver.read_barrier()
@@ -169,7 +179,8 @@ class Nodes:
             await state.driver.propose("shards.leave", {"id": node["id"], "leaving": True})
             return await self.wait_for_removal(tag)
         terms, call = Terms(force=force, is_lost=is_lost), await self._roll_call(tag)
-        await self.vacate(tag, terms, call.silent, True)  # a refusal, which may be tried again and again, logs no entry
+        # Make a dry run first, so that a request that is refused, perhaps again and again, adds no entry to the log.
+        await self.vacate(tag, terms, call.silent, True)
         await call.prove_majority(tag)
         held = self._databases_on(tag)
         try:
@@ -220,7 +231,7 @@ class Nodes:
             await self._state.driver.propose("shards.leave", {"id": node_id, "leaving": False})
 
     async def wait_for_removal(self, tag: str) -> int:
-        """Of a node that is being drained. Returns as `remove`."""
+        """Wait for the removal of a node that is being drained. The result is that of `remove`."""
         table, loop = self._state.tables["cluster"], asyncio.get_running_loop()
         node_id = topology.nodes(self._state.topology).get(tag, {}).get("id", 0)
         deadline = loop.time() + limits.SHARD_DRAIN_WAIT_MS / 1_000
@@ -265,7 +276,10 @@ class Nodes:
         return call
 
     async def _if_supported(self, guard: topology.Guard | None) -> topology.Guard | None:
-        """An older node would ignore the guard, and apply a change that the others refuse."""
+        """Return the guard if all nodes know guards, and otherwise None.
+
+        An older node would ignore the guard, and apply a change that the others refuse.
+        """
         return guard if guard is not None and await self._state.supports(Feature.GUARDED_REMOVALS) else None
 
     def _node(self, tag: str) -> topology.Node:
@@ -275,7 +289,7 @@ class Nodes:
         return node
 
     async def _tell_when_moved(self) -> None:
-        """Keep this node's entry right while it stays in the cluster: a late entry of the log may set it back."""
+        """Correct this node's address in the topology whenever it differs. A late entry of the log may set it back."""
         state, node_id, changed = self._state, self._state.driver.node_id, asyncio.Event()
         state.listen_to_nodes(changed.set)
         while len(topology.nodes(state.topology)) > 1 and (tag := topology.tag_of(state.topology, node_id)):
@@ -293,7 +307,7 @@ class Nodes:
                 await asyncio.sleep(limits.MEMBERSHIP_RETRY_MS / 1_000)
 
     async def _tell_address(self) -> None:
-        """Have the cluster know where this node is reached; while it was alone nobody had to know."""
+        """Store this node's address in the topology. That was not necessary while the node was alone."""
         state = self._state
         node = {**state.topology["nodes"][state.node_tag], "url": state.url}
         await state.driver.propose("cluster.node", {"tag": state.node_tag, "node": node})
@@ -313,10 +327,11 @@ class Nodes:
     async def _change(
         self, change: MembershipChange, done: Callable[[], bool], check: Callable[[], None] = lambda: None
     ) -> None:
-        """Propose a change until the topology shows it. One that meets another change on its way comes to nothing.
+        """Propose a membership change again and again, until `done` says that the topology shows it.
 
-        A node that is removed meanwhile begins anew. It must not propose the change to itself, so this ends then.
-        check: raises when the cluster would refuse the change as things are now.
+        The repetition is needed because Raft drops a change while another is in progress. `check` raises if the cluster
+        would refuse the change as things are now. If this node is removed meanwhile, it starts again as a cluster of
+        its own, and must not propose the change there, so OperationFailed is raised.
         """
         driver, was_removed = self._state.driver, self._state.was_removed
         loop = asyncio.get_running_loop()
@@ -356,7 +371,7 @@ class Nodes:
             await self._changed.wait()
 
     def _promote_one(self, waiting: list[str]) -> None:
-        """One at a time: the membership changes in steps."""
+        """Propose to make the first of these nodes that has caught up a voter. Raft allows one change at a time."""
         state = self._state
         for tag in waiting:
             node = topology.nodes(state.topology)[tag]
@@ -372,7 +387,7 @@ class Nodes:
     # ------------------------------------------------------------ asked by another cluster
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """Another cluster invites this node."""
+        """Return the channel on which another cluster invites this node."""
         return serve_question(partial(self._join, hello), self._tasks, "joining a cluster", error_field="error")
 
     async def _join(self, hello: dict[str, Any]) -> dict[str, Any]:

@@ -1,4 +1,8 @@
-"""A question to another node: a channel that is opened for one response."""
+"""Asks another node a single question, and serves such questions.
+
+A *question* is the hello with which a channel is opened. The other node sends one frame of JSON, and the channel is
+closed.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ T = TypeVar("T")
 
 
 async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientTls | None) -> dict[str, Any]:
-    """Open a channel for one answer. Raises: ChannelClosed, OperationFailed, RequestTimeout."""
+    """Ask a node a question, and return its response. Raises: ChannelClosed, OperationFailed, RequestTimeout."""
     loop = asyncio.get_running_loop()
     answered: asyncio.Future[dict[str, Any]] = loop.create_future()
 

@@ -1,8 +1,8 @@
-"""Makes the state of a stopped node that of a cluster of one, when the majority of its cluster is lost for good.
+"""*Re-forms* a cluster whose majority is lost for good, by making one stopped node a cluster of its own.
 
 The node applies all that its log holds, since any of it may have been committed. The other nodes are then recorded as
 removed, so one that returns is told so and turns passive. The lost majority may have gone further than this node knows.
-Therefore raft indexes, terms and counters jump, and no number that clients have seen is given again.
+Therefore raft indexes, terms and counters jump ahead, so that no number that clients have seen is issued again.
 
 A database without an instance here keeps its record, with this node as its member and without files.
 """
@@ -45,9 +45,12 @@ class Reformation:
 
 
 def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
-    """Blocks. Raises: OperationFailed when the node has no cluster.
+    """Compute the changes of a re-formation, without storing them. Blocks.
 
-    The shards go on in `least_term`, which is the Unix time, or in a later term if one of them has reached it.
+    The key-value shards continue in `least_term`, which is the Unix time, or in a later term if one of them has reached
+    it.
+
+    Raises: OperationFailed if the node has no cluster.
     """
     loaded = store.load(SMALL_TABLES)
     last = max(loaded.applied, loaded.entries[-1].index if loaded.entries else 0)
@@ -95,7 +98,7 @@ def plan_reformation(store: Store, least_term: int = 0) -> Reformation:
 
 
 def _keep_database(view: View, key: str, tag: str, index: int) -> None:
-    """The replication factor stays, so that new nodes can be given the missing copies."""
+    """Make this node a database's only instance. The replication factor stays, so new nodes can get copies again."""
     record = view.record(key)
     known = Topology.of_record(record)
     if tag not in known.instances:  # so that it does not count as a new instance, which would be made empty

@@ -1,4 +1,7 @@
-"""What the cluster has agreed on, as this node has it; who this node is, and how it takes part in the agreement."""
+"""`Replica`, the base of `ClusterState`: this node's copy of the tables, its identity, and its Raft driver.
+
+The components of the state get a `Replica`, so that they need not depend on `ClusterState` and on each other.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,9 @@ PASSIVE_TAG = "?"
 
 
 class Replica:
-    """This node's copy of the state. The parts of the state read `tables` and `store`, and propose to `driver`.
+    """This node's copy of the state. Components read `tables` and `store`, and propose changes to `driver`.
 
-    Who changes a value of a table changes what all others see: only applied commands do so.
+    The values in the tables are shared by all readers, so only applied commands may change them.
     """
 
     def __init__(
@@ -55,7 +58,7 @@ class Replica:
         return "Passive" if self.is_passive else self.driver.role
 
     async def found(self) -> None:
-        """Make a passive node a cluster of one."""
+        """Found a cluster with this node as its only member, if the node is passive. Otherwise do nothing."""
         if self.is_passive:
             node_topology = topology.first(FIRST_TAG, self.driver.node_id, self.url)
             fields = {"topology_id": self._node["topology_id"], "topology": node_topology}
@@ -83,7 +86,7 @@ class Replica:
         return topology.tag_of(self.topology, self.driver.leader_id)
 
     def node_urls(self, url: str) -> dict[str, str]:
-        """Addresses of all nodes by tag; url: this node's, as whoever asks knows it."""
+        """Return the addresses of all nodes by tag. `url` is this node's address as the client knows it."""
         return {**topology.urls(self.topology), self.node_tag: url}
 
     def is_connected(self, node_id: int) -> bool:
@@ -112,12 +115,13 @@ class Replica:
             ) from error
 
     async def propose_once(self, request: str, name: str, fields: dict[str, Any], version: int = 1) -> tuple[int, Any]:
-        """Propose a command; returns its raft index and its result.
+        """Propose a command, and return its raft index and its result.
 
-        request: an id that the client gave; the command is applied once under it, however often it is asked for.
-        "": the client gave none.
+        `request` is an id that the client has given, or "". The command is applied only once under that id, however
+        often it is proposed.
 
-        Raises: as `Driver.propose`, with a plain RequestTimeout for what the client may ask of the next node.
+        Raises: as `Driver.propose`. With a request id, OutcomeNotKnown becomes RequestTimeout, since the client can
+            safely repeat the request at another node.
         """
         try:
             return await self.propose_under(request, name, fields, version)

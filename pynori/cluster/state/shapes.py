@@ -1,4 +1,4 @@
-"""What clients and people are told of nodes and topologies, as JSON."""
+"""Builds the JSON responses that describe the cluster, this node, and the topologies of databases."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from pynori.runtime.time.clock import Clock
 
 
 class Shapes:
-    """Answers about the cluster as this node sees it."""
+    """Describes the cluster as this node sees it, in the forms that RavenDB's clients expect."""
 
     def __init__(self, replica: Replica, database_records: DatabaseRecords, gossip: Gossip, clock: Clock) -> None:
         self._replica = replica
@@ -26,7 +26,7 @@ class Shapes:
         self._clock = clock
 
     def database_topology(self, name: str, url: str, urls: Mapping[str, str] | None = None) -> dict[str, Any]:
-        """What `/topology` answers for a database.
+        """Return the response of `/topology` for a database.
 
         `url` is this node's address as the client knows it. `urls` replaces the addresses of all nodes, by tag.
         """
@@ -59,9 +59,9 @@ class Shapes:
         return max(self._records.topology(name).stamp, int(self._replica.topology["etag"]))
 
     def cluster_topology(self, url: str, urls: Mapping[str, str] | None = None) -> dict[str, Any]:
-        """What `/cluster/topology` answers. The arguments are those of `database_topology`."""
+        """Return the response of `/cluster/topology`. The arguments are those of `database_topology`."""
         replica = self._replica
-        # Clients take the nodes from here, also of a server that is no cluster yet.
+        # Clients take their list of nodes from here, so a passive server describes itself as a cluster of one.
         known = topology.first(FIRST_TAG, replica.driver.node_id, url) if replica.is_passive else replica.topology
         mine = urls or {replica.node_tag: url}
 
@@ -95,7 +95,7 @@ class Shapes:
         }
 
     def _status(self) -> dict[str, Any]:
-        """The channel to each other node, or how long there was none; on the leader also how far they are behind."""
+        """Describe each other node by tag: its connection, its gossip, and on the leader how many entries it lacks."""
         replica = self._replica
         peers = replica.driver.transport.peers()
         found: dict[str, Any] = {}
@@ -114,7 +114,7 @@ class Shapes:
         return found
 
     def _seen(self, node_id: int) -> dict[str, Any] | None:
-        """What the nodes tell each other about one of them."""
+        """Describe what gossip knows about a node, or return None if it knows nothing."""
         sight = self._gossip.sight(node_id)
         if sight is None:
             return None
@@ -130,7 +130,7 @@ class Shapes:
         }
 
     def node_info(self) -> dict[str, Any]:
-        """What `/cluster/node-info` answers. Needs no database and costs little: test drivers poll it."""
+        """Return the response of `/cluster/node-info`. Test drivers poll it, so it is cheap and needs no database."""
         replica = self._replica
         node = topology.nodes(replica.topology).get(replica.node_tag, {})
         return {

@@ -31,7 +31,7 @@ class ShardedDatabases:
         self._read(set(map(sharding.plain_name, replica.tables["records"])))
 
     def changed(self, changed: Changed) -> None:
-        """Follow a change of the cluster's state. This comes before all other listeners."""
+        """Rebuild the maps of the databases whose records have changed. This runs before all other listeners."""
         records = self._replica.tables["records"]
         keys = [key for table, key in changed if table == "records"]
         affected = [key for key in keys if key in self.maps or sharding.is_shard(records.get(key) or {})]
@@ -84,11 +84,12 @@ class ShardedDatabases:
         among: Collection[str] | None = None,
         unfit: Collection[str] = (),
     ) -> list[list[str]]:
-        """Choose the nodes of new groups. Each has an entry in `named_nodes`, which is empty to leave the choice open.
+        """Choose the nodes of new groups, and return the members of each.
 
-        They go to the nodes with the fewest other shards, and then to those with the fewest databases.
-        staying: the members of each other shard.
-        among: the only nodes that may be chosen. unfit: those that are chosen last, like the unreachable ones.
+        `named_nodes` has one entry for each new group: its nodes, or nothing to have `factor` nodes chosen. Those are
+        the nodes with the fewest other shards, and then those with the fewest databases. `staying` has the members of
+        each other shard. Only nodes in `among` are chosen, if it is given. `unfit` nodes are chosen last, like
+        unreachable ones.
         """
         replica = self._replica
         loads = {tag: 0 for tag in topology.nodes(replica.topology) if among is None or tag in among}

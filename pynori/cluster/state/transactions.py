@@ -35,13 +35,15 @@ class ClusterWideTransactions:
         self, db: str, changes: list[dict[str, Any]], documents: list[dict[str, Any]], guarded: bool,
         request: str = "",
     ) -> int:  # fmt: skip
-        """Have a transaction agreed on; returns its raft index. The instances of the database apply its documents.
+        """Commit a transaction, and return its raft index. The instances of the database apply its documents later.
 
-        The fields are those of the command `compare_exchange.transact`. request: see `Replica.propose_once`.
+        The arguments are the fields of the command `compare_exchange.transact`. `Replica.propose_once` explains
+        `request`.
+
         Raises: ClusterTransactionConcurrency.
         """
         fields = self._fields(db, changes, documents, guarded)
-        # The lowest version that can say it, so that nodes of an earlier release follow as long as possible.
+        # Use the lowest version that can express the transaction, so that nodes of an earlier release can apply it.
         version = 3 if any(each.get("guard", 0) is None for each in documents) else 2
         index, _ = await self._replica.propose_once(request, "compare_exchange.transact", fields, version)
         return index
@@ -67,7 +69,11 @@ class ClusterWideTransactions:
             raise OutcomeNotKnown(f"it is not known whether the transaction is committed: {error}") from error
 
     async def settle(self, request: str) -> int:
-        """Return the raft index of the transaction with a request id. Raises RequestIdExpired if it never commits."""
+        """Resolve a transaction whose outcome is not known, by its request id.
+
+        If it was committed, return its raft index. Otherwise make sure that it never will be, and raise
+        RequestIdExpired.
+        """
         return _index_unless_voided(*await self._replica.propose_under(request, "compare_exchange.void", {}))
 
     def index_of(self, request: str) -> int:
@@ -84,7 +90,7 @@ class ClusterWideTransactions:
         return {"database": db, "changes": changes, "documents": documents, "guarded": guarded, "ticks": ticks}
 
     def oldest(self, db: str, count: int, above: int) -> list[Transaction]:
-        """The oldest transactions of a database whose raft index is above a number: `count`, or fewer large ones."""
+        """Return a database's oldest transactions after the raft index `above`: `count`, or fewer if they are large."""
         record = self._replica.record(db)
         start = transaction_place(record, above + 1)
         found: list[Transaction] = []
@@ -105,7 +111,7 @@ class ClusterWideTransactions:
         await self._replica.driver.propose("compare_exchange.count_from", {"database": db, "count": count})
 
     async def applied(self, db: str, until: int) -> None:
-        """The instance on this node has applied the transactions of its database up to a raft index."""
+        """Tell the cluster that this node's instance has applied the transactions up to the raft index `until`."""
         fields = {"database": db, "node": self._replica.node_tag, "until": until}
         await self._replica.driver.propose("compare_exchange.applied", fields, 2)
 

@@ -1,14 +1,14 @@
 """The reports that each node sends the leader about its database instances, and the leader's record of them.
 
-Every REPORT_MS a node sends one frame: its free disk, and the instances whose state has changed since the last frame on
-this connection. A frame has REPORT_INSTANCES_MAX instances at most; the next frames bring the others. The first frame
-on a connection says so, and begins a new account. Nothing of this is stored. A new leader knows nothing: it counts the
-silence of a node from when it began to lead.
+Every REPORT_MS a node sends one *frame*, with its free disk space and the instances whose state has changed since the
+last frame on this connection. A frame has at most REPORT_INSTANCES_MAX instances, and later frames bring the others.
+The first frame on a connection is marked, and makes the leader drop the instances that it does not list. Nothing of
+this is stored, so a new leader knows nothing, and counts the silence of a node from when it began to lead.
 
-To become a Member a new instance must have what its mentor had, and its indexes must have read it. Each frame says
-whether the indexes have read what was there at the frame before. So the leader takes what the instance told one frame
-before its last one, and what the mentor told two frames before its last one. In this way an instance can catch up with
-a mentor that is written to all the time. See `NodeHealth.earlier_vector`.
+To become a Member, a new instance must have what its mentor had, and its indexes must have processed it. Each frame
+says whether the indexes have processed what was there at the frame before. So the leader compares the instance's change
+vector of one frame ago with the mentor's of two frames ago. In this way an instance can catch up even with a mentor
+that is written to all the time. See `NodeHealth.earlier_vector`.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ OPEN, OPENING, IDLE, FAILED, FULL = "open", "opening", "idle", "failed", "full"
 
 
 class InstanceReport(msgspec.Struct, array_like=True, frozen=True):
-    """One instance, as its node tells it."""
+    """The state of one instance, as its node reports it."""
 
     group: str  # the id of the database's group; a new database of the same name has another id
     state: str  # OPEN, OPENING, IDLE: unloaded, FAILED: it cannot be opened or has stopped, FULL: it takes no documents
@@ -37,7 +37,7 @@ class InstanceReport(msgspec.Struct, array_like=True, frozen=True):
 
 
 class NodeReport(msgspec.Struct, array_like=True):
-    """One frame."""
+    """One frame of a node's reports."""
 
     tag: str
     is_first: bool  # on this connection

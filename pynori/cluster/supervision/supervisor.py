@@ -1,8 +1,9 @@
 """Decides how each database's topology should change: a pure function of topologies, the nodes' reports and the time.
 
 The leader calls `decide` again and again, and proposes what it returns. When a topology has changed meanwhile, the
-proposal comes to nothing, and the next round decides anew. A group is the instances of one database. The rules, for one
-group at a time:
+proposal is refused, and the next round decides again. A *group* is the instances of one database. A *Member* is up to
+date, a *Promotable* is new, and a *Rehab* is a former Member. The last two catch up from a Member, their *mentor* (see
+`model/database_topology.py`). The waiting periods are the fields of `Periods`. The rules, for one group at a time:
 
 1. When all Members are lost and a Rehab answers, the Rehab becomes a Member again.
 2. A Member that is lost becomes a Rehab, if another Member answers. A Member is lost when its node was silent for
@@ -67,7 +68,11 @@ _SENTENCES = {
 
 @dataclass(frozen=True, slots=True)
 class Periods:
-    """How long the supervisor waits, in milliseconds."""
+    """How long the supervisor waits for a silent node, in milliseconds.
+
+    After `rotate_ms` its instance stops being the preferred one, after `takeover_ms` other Members run its tasks, after
+    `rehab_ms` it becomes a Rehab, and after `replace_ms` another node may take its place.
+    """
 
     rotate_ms: float
     rehab_ms: float
@@ -92,7 +97,8 @@ class Change:
     expected_index: int  # of the topology that it was made from
     topology: Topology
     decisions: list[Decision] = field(default_factory=list)
-    # Instances whose files go, each with what all Members have: what the instance has beyond that keeps its files.
+    # The instances whose files are to be removed, each with a change vector that the remaining Members have. An
+    # instance that holds anything beyond it keeps its files.
     deleted: dict[str, str] = field(default_factory=dict)
 
 
@@ -119,7 +125,7 @@ def decide(
 
 
 def lives_unheard(node: NodeHealth, now_ms: float, periods: Periods) -> bool:
-    """Whether a node lives although the leader does not hear of it, and may be left alone: rule 6."""
+    """Return whether gossip shows a node to be alive although its reports do not arrive, so that rule 6 spares it."""
     sight = node.sight
     if sight is None or _is_missed_by_others(sight) or not sight.is_fresh or sight.answered_ms is None:
         return False
@@ -129,7 +135,7 @@ def lives_unheard(node: NodeHealth, now_ms: float, periods: Periods) -> bool:
 
 
 def awaits_witness(node: NodeHealth, now_ms: float, periods: Periods) -> bool:
-    """Whether it is too early to tell a silent node from a broken link: rule 6."""
+    """Return whether no other node has confirmed a node's silence yet, so that it may be a broken link (rule 6)."""
     return node.sight is not None and not _is_missed_by_others(node.sight) and now_ms - node.seen_ms <= periods.rehab_ms
 
 
@@ -138,7 +144,7 @@ def _is_missed_by_others(sight: Sight) -> bool:
 
 
 def others_say(node: NodeHealth) -> str:
-    """What other nodes know of a node, in words; "" when it is nothing."""
+    """Describe which other nodes reach a node or miss it, such as "B and C reach it". Return "" if none is known."""
     sight = node.sight
     if sight is None:
         return ""
@@ -224,7 +230,7 @@ class _Group:
         return is_open and self.silent_ms(tag) <= limits.REPORT_FRESH_MS
 
     def loss(self, tag: str) -> str | None:
-        """Why the instance is taken to be lost; None when it is not."""
+        """Return why an instance counts as lost under rule 2, or None if it does not."""
         silent_ms = self.silent_ms(tag)
         if silent_ms > self.periods.rehab_ms:
             return None if self.is_spared(tag) else self.silence(tag)
@@ -303,19 +309,21 @@ class _Group:
         if not waiting:
             return
         counts = {tag: self.counts(tag) or {} for tag in waiting}
-        # Of several the one that has what most of the others have.
+        # Choose the Rehab whose change vector covers those of the most others.
         best = max(
             waiting, key=lambda tag: (sum(change_vectors.covers(counts[tag], each) for each in counts.values()), tag)
         )
         self.done(groups.promote(self.topology, best), "Promote", best, "all members are lost, and it responds")
 
     def demote_the_lost(self) -> None:
+        """Apply rule 2: make each lost Member a Rehab, if another Member is working."""
         for tag in list(self.topology.members):
             reason = self.loss(tag)
             if reason is not None and any(self.is_fresh(other) for other in self.topology.members if other != tag):
                 self.done(groups.demote(self.topology, tag, reason), "Demote", tag, reason)
 
     def rotate(self) -> None:
+        """Apply rule 3: if the preferred Member is silent, put the working Members first."""
         members = self.topology.members
         if not members or self.silent_ms(members[0]) <= self.periods.rotate_ms or self.is_spared(members[0]):
             return
@@ -341,6 +349,7 @@ class _Group:
                 self.done(changed, "Status", tag, f"the other members run its tasks: {self.silence(tag)}")
 
     def promote_the_complete(self) -> None:
+        """Apply rule 4: promote the instances that have caught up, and update the status of the others."""
         for tag in (*self.topology.promotables, *self.topology.rehabs):
             if self.is_retired(tag) or self.topology.is_drained(tag):
                 continue
@@ -371,6 +380,7 @@ class _Group:
     # ---- groups that may move
 
     def finish_moves(self) -> None:
+        """Apply rule 7: retire the source of a move once its target is a Member. Cancel moves that cannot finish."""
         for source, target in self.topology.moves.items():
             left, there = dict(self.topology.moves), self.topology.instances
             del left[source]
@@ -416,6 +426,7 @@ class _Group:
         return self.now_ms - instance.since_ms > self.periods.replace_ms
 
     def retire_a_surplus(self) -> None:
+        """Apply rule 5: retire a Member or a Promotable that the replication factor does not need."""
         factor = self.topology.replication_factor
         fresh = self.fresh_members()
         if len(fresh) > factor:
@@ -481,7 +492,7 @@ class _Group:
                     break
 
     def current_counts(self, tag: str) -> change_vectors.Counts | None:
-        """What an open instance has told while it knew the topology of this round; None if it has not."""
+        """Return a working instance's change vector if it knew this round's topology when it reported, or None."""
         instance = self.instance(tag)
         is_current = instance is not None and instance.report.stamp >= self.change.expected_index
         return self.counts(tag) if is_current and self.is_fresh(tag) else None
@@ -490,13 +501,13 @@ class _Group:
         return self.topology.is_retired(tag)
 
     def members_have(self) -> change_vectors.Counts | None:
-        """What all Members have told that they have; None while one of them is silent."""
+        """Return the part of their change vectors that all Members have, or None if that of any is not known."""
         counts = [self.counts(tag) if self.is_fresh(tag) else None for tag in self.topology.members]
         known = [each for each in counts if each is not None]
         return change_vectors.common(known) if len(known) == len(counts) else None
 
     def counts(self, tag: str) -> change_vectors.Counts | None:
-        """What an instance has told that it has; None when it has told nothing that can be read."""
+        """Return the change vector that an instance last reported, or None if there is none or it is malformed."""
         instance = self.instance(tag)
         return None if instance is None else _read(instance.report.change_vector)
 
@@ -505,4 +516,4 @@ def _read(vector: str | None) -> change_vectors.Counts | None:
     try:
         return None if vector is None else change_vectors.read(vector)
     except InvalidArgument:
-        return None  # what one node tells must not keep the others from being looked after
+        return None  # One node's malformed report must not stop the supervision of the others.
