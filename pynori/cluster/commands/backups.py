@@ -1,4 +1,8 @@
-"""Commands about server-wide backup tasks, of which each database's record has a copy."""
+"""Commands about server-wide backup tasks, which back up every database that they do not exclude.
+
+The originals are a list in the table `cluster`. Each database's record has a *copy* of each task that applies to it,
+and every change of the list updates all these copies.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +39,10 @@ def backup_tasks(record: Mapping[str, Any]) -> list[BackupTask]:
 
 
 def put_server_wide(view: View, fields: Fields, index: int) -> str:
-    """fields: task, which replaces the one with its id or name; title: for one without a name. Returns its name."""
+    """Add a server-wide task, or replace the one with the same id or name. Return its name.
+
+    fields: task; title, from which a unique name is made if the task has none.
+    """
     task, known = fields["task"], view.get("cluster", SERVER_WIDE) or []
     by_name = {each["Name"].lower(): each for each in known}
     titles = itertools.chain([fields["title"]], (f"{fields['title']} #{number}" for number in itertools.count(2)))
@@ -54,13 +61,16 @@ def put_server_wide(view: View, fields: Fields, index: int) -> str:
 
 
 def delete_server_wide(view: View, fields: Fields, index: int) -> None:
-    """fields: name."""
+    """Delete a server-wide task and its copies, if it exists. fields: name."""
     known = view.get("cluster", SERVER_WIDE) or []
     _store(view, [each for each in known if each["Name"].lower() != fields["name"].lower()], index)
 
 
 def with_server_wide(view: View, record: Record) -> Record:
-    """The record with a copy of each server-wide task that concerns it, and with no other copies."""
+    """Return the record with a current copy of each server-wide task that applies to it, and no other copies.
+
+    If nothing changes, the result is the given object itself.
+    """
     name, listed = plain_name(record["DatabaseName"]), backup_tasks(record)
     ids = {task.stored[ORIGIN]: task.id for task in listed if task.is_server_wide}
     tasks = [task.stored for task in listed if not task.is_server_wide]
@@ -75,6 +85,7 @@ def with_server_wide(view: View, record: Record) -> Record:
 
 
 def _store(view: View, tasks: list[Any], index: int) -> None:
+    """Store the list of server-wide tasks, and update their copies in all records."""
     view.put("cluster", SERVER_WIDE, tasks or None)
     for key in view.keys("records"):
         record = view.get("records", key)
@@ -83,6 +94,7 @@ def _store(view: View, tasks: list[Any], index: int) -> None:
 
 
 def _copy_for(database: str, shared: Mapping[str, Any], task_id: int) -> dict[str, Any]:
+    """Return a database's copy of a server-wide task, which writes to a subfolder with the database's name."""
     task = {**shared, "Name": f"Server Wide Backup, {shared['Name']}", "TaskId": task_id, ORIGIN: shared["TaskId"]}
     del task["ExcludedDatabases"]
     for settings, field in (("LocalSettings", "FolderPath"), ("S3Settings", "RemoteFolderName")):

@@ -1,7 +1,11 @@
-"""Hands the positions of subscriptions and ETL tasks from the groups that a resharding replaces to their successors.
+"""Passes the positions of subscriptions and ETL tasks from the shards that a resharding replaces to their successors.
 
-A copied document keeps its change vector, so a position's vector of finished versions (`Seen`) holds in a successor as
-it does on another instance. The vectors of several sources are combined by `lineage.common_vector`.
+The replaced shards are the *sources*, and the new ones the *targets*. Without this, a target would deliver all its
+documents again.
+
+A position has a change vector, `Seen`, which covers the versions that have been processed. A copied document keeps its
+change vector, so `Seen` is as valid in a target as it is on another instance of the source. The vectors of several
+sources are combined by `lineage.common_vector`.
 """
 
 from __future__ import annotations
@@ -74,7 +78,11 @@ def _inherit_subscriptions(view: View, sources: Sequence[Shard], target: Shard) 
 
 
 def _combined(stored: Sequence[Progress], sources: Sequence[Shard], target: Shard) -> Progress:
-    """Return the progress of a script in a target. A source that has not followed the last reset has sent nothing."""
+    """Combine the progress of one ETL script in the sources into its progress in a target.
+
+    Each reset of a script begins a new `Generation`. A source that is still in an earlier one counts as having sent
+    nothing.
+    """
     generation = max(progress.get("Generation", 0) for progress in stored)
     valid = [progress if progress.get("Generation") == generation else {} for progress in stored]
     present = [progress for progress in valid if progress]
@@ -82,7 +90,8 @@ def _combined(stored: Sequence[Progress], sources: Sequence[Shard], target: Shar
     position: dict[str, Any] = {"Seen": common_vector(vectors, [source.lineage for source in sources])}
     if "Target" in present[0]["Position"]:
         position["Target"] = present[0]["Position"]["Target"]
-    # A source's count goes to one of its successors, so that the sum over all shards stays.
+    # A source's count of loaded items goes to only one of its successors, so that the sum over all shards stays the
+    # same.
     counted = [progress for progress, source in zip(valid, sources, strict=True) if _has_first_bucket(target, source)]
     return {
         "Generation": generation,
@@ -123,6 +132,7 @@ def follow_late_batch(view: View, record: Record, task_id: str, status: Mapping[
 
 
 def _set_back(own: Progress | None, successor: Shard, late: Progress, retired: Shard) -> Progress:
+    """Return a successor's progress `own`, moved back so that it is not ahead of the retired group's `late`."""
     if own is None:  # the late batch was the script's first
         return {**late, "Position": {}, "Failures": [], "Loaded": 0}
     if own["Generation"] < late["Generation"]:

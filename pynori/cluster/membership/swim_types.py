@@ -91,7 +91,7 @@ class SwimOptions:
     """The settings of one member.
 
     random_below: returns a number from 0 up to its argument, exclusive. It is the only source of randomness, so that a
-    seed repeats a run.
+        seed repeats a run.
     period_ms: the time between two probes, and the duration of a probe while this node's score is 0.
     helpers: how many members are asked to probe one that does not respond.
     confirmations: how many accusers after the first shorten a suspicion to its minimum.

@@ -106,7 +106,7 @@ def _step_lower_term(raft: RaftState, message: Message) -> None:
         refuse_vote(raft, message)
     elif kind == MessageKind.STORAGE_APPEND_RESPONSE:
         if message.index:
-            # These indexes may have been overwritten in the new term. See `ready.storage_append_response`.
+            # The same places may be overwritten in the new term. See `ready.storage_append_response`.
             raft.say(Sentence.LOWER_TERM_APPEND, raft.node_id, raft.term, kind, message.term)
         if message.snapshot is not None:
             # What a snapshot holds is committed, whatever the term.

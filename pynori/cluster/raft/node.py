@@ -76,7 +76,7 @@ class RaftNode:
             raft.term, raft.vote, log.committed = stored.term, stored.vote, max(stored.commit, log.committed)
             raft.may_have_promised = True
         if options.applied:
-            # So may the application, since what it has applied was committed and stored before.
+            # The applied index may be higher too, since what the application has applied was committed and stored.
             log.commit_to(options.applied)
             log.end_applying(options.applied, 0)
         raft.membership_index = log.applied

@@ -1,4 +1,8 @@
-"""A record on its way into a backup and out of one. What belongs to a cluster stays with that cluster."""
+"""Converts a database's record for a backup, and back for a restore.
+
+A backup leaves out the fields that only have a meaning in one cluster, such as the topology. A restore first creates a
+*reservation*, a disabled record that holds the database's name, and fills in the restored record at the end.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +24,7 @@ _OF_CLUSTER = (
 
 
 def backed_up(record: Record) -> Record:
-    """Without its place in the cluster, and without the copies of server-wide tasks."""
+    """Return a record for a backup: without the cluster's fields, sharding, or copies of server-wide tasks."""
     if is_shard(record):
         record = {**without_sharding(record), "DatabaseName": plain_name(record["DatabaseName"])}
     own = {field: value for field, value in record.items() if field not in _OF_CLUSTER}
@@ -28,13 +32,16 @@ def backed_up(record: Record) -> Record:
 
 
 def with_subscriptions(record: Record, stored: Iterable[tuple[bytes, bytes]]) -> Record:
-    """stored: the database's rows of the table of subscriptions. A restore takes them out of the record again."""
+    """Return a record with the database's subscriptions added, which a restore takes out again.
+
+    `stored` has the database's rows of the table of subscriptions.
+    """
     entries = [msgspec.json.decode(entry) for _, entry in stored]
     return record | {subscriptions.RECORD_FIELD: entries} if entries else record
 
 
 def reservation(name: str, tag: str, is_encrypted: bool) -> Record:
-    """The record of a database while the node `tag` restores it."""
+    """Return the record that a database has while the node `tag` restores it."""
     return {
         "DatabaseName": name, "Topology": {"Members": [tag]}, "Encrypted": is_encrypted, "Disabled": True,
         "DatabaseState": "RestoreInProgress", RESTORING_ON: tag,
@@ -44,9 +51,10 @@ def reservation(name: str, tag: str, is_encrypted: bool) -> Record:
 def fill_reservation(
     record: Record, restored: Record, raft_index: int, stamp: Record, paused: Container[int] | None
 ) -> None:
-    """Turn a reservation into the record of the restored database. It keeps this cluster's server-wide tasks.
+    """Turn a reservation into the record of the restored database, in place. It keeps this cluster's server-wide tasks.
 
-    stamp: fields that each restored backup task gets. paused: the ids of the tasks to disable; None: all.
+    `stamp` has fields that are set in each restored backup task. `paused` has the ids of the tasks to disable, and None
+    disables all.
     """
     server_wide = backup_tasks(record)
     record.update(backed_up(copy.deepcopy(restored)), Disabled=False, DatabaseState="Normal")
