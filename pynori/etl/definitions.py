@@ -1,4 +1,11 @@
-"""The definition of an ETL task as RavenDB's clients send it: its checks, and what its scripts mention."""
+"""Validates the definition of an ETL task, as RavenDB's clients send it, and analyzes its scripts.
+
+A task has one or more *transforms*. Each is a script with the collections that it reads. A script *loads* an object by
+calling `loadTo<Name>(...)` or `loadTo('Name', ...)`, where the name is that of a collection, table or queue of the
+target. It may also define *behavior functions*, which veto deletions or choose the counters and time series to send.
+
+The analysis looks at a script's tokens and never runs it.
+"""
 
 from __future__ import annotations
 
@@ -29,13 +36,13 @@ class Transform:
     """One script of a task, with the collections that it reads."""
 
     name: str
-    collections: tuple[str, ...]  # (): all
+    collections: tuple[str, ...]  # An empty tuple stands for all collections.
     source: str
     id_postfix: str = ""
 
     @classmethod
     def of(cls, given: Definition) -> Transform:
-        """given: checked."""
+        """Create a transform from an item of `Transforms` that has already been validated."""
         collections = () if given["ApplyToAllDocuments"] else tuple(given["Collections"])
         return cls(given["Name"], collections, given["Script"] or "", given["DocumentIdPostfix"] or "")
 
@@ -57,6 +64,7 @@ class Transform:
         return any(name is None for name, _ in _loads(self._code))
 
     def behaviors(self) -> list[str]:
+        """Return the names of the behavior functions that the script declares with the keyword `function`."""
         return self._declared_behaviors("function")
 
     def delete_behaviors(self) -> list[str]:
@@ -85,6 +93,7 @@ class Transform:
         return False
 
     def program(self, flavour: str, realm: str) -> Program:
+        """Return the script as a program for the JavaScript engine. `flavour` tells etl.js the kind of target."""
         return Program("etl", (self.source,), (flavour, *self._loaders(), *self.behaviors()), realm)
 
     @cached_property
@@ -174,7 +183,10 @@ def _fields_of_literal(code: Code, opening: int) -> set[str] | None:
 
 
 def checked_task(given: dict[str, Any], needs_scripts: bool) -> dict[str, Any]:
-    """The fields that all kinds have. Raises: InvalidArgument, LimitExceeded."""
+    """Validate the fields that all kinds of ETL task share, and return the task with their defaults filled in.
+
+    Raises: InvalidArgument, LimitExceeded.
+    """
     task = typed(given, Transforms=OBJECTS, **{UNENCRYPTED: SWITCH})
     transforms = [_checked_transform(each, needs_scripts) for each in task.get("Transforms") or ()]
     if not transforms:

@@ -10,13 +10,20 @@ from pynori.errors import InvalidArgument
 
 
 class Folders(NamedTuple):
-    """root: Etl.LocalRootPath. data: the data directory, unless the server runs in memory."""
+    """The folders that restrict the local paths of ETL tasks.
+
+    root: the setting Etl.LocalRootPath. If it is set, every path must be inside it.
+    data: the server's data directory, which no path may be inside. It is None if the server runs in memory.
+    """
 
     root: Path | None = None
     data: Path | None = None
 
     def allowed(self, text: str) -> Path:
-        """The path without links; a relative one begins at the root. Looks at the disk. Raises: InvalidArgument."""
+        """Return a path with its symbolic links resolved, or raise InvalidArgument if a task may not use it.
+
+        A relative path is taken from `root`. This method accesses the disk.
+        """
         given = Path(text.strip())
         if "\0" in text or "://" in text or not text.strip():
             raise InvalidArgument(f"expected the path of a file or a folder, got {text[:200]!r}")

@@ -1,7 +1,10 @@
-"""Runs an ETL script for many documents in one call of the engine, also if it loads other documents.
+"""Runs an ETL script on many documents in one call of the JavaScript engine, even if it calls `load`.
 
-A call tells which ids its documents have wanted, and those documents run again with them. The ids that a batch has
-loaded come with the first calls of the next one, since many documents usually refer to few.
+Such a call does not read from the database. Instead it returns the ids that the script tried to load but was not given.
+Those documents are then read, and the script runs again on the documents that needed them.
+
+Many documents usually refer to the same few. So the documents that one batch has loaded are passed along with the first
+calls of the next batch.
 """
 
 from __future__ import annotations
@@ -19,29 +22,39 @@ from pynori.js.scripts import Scripts
 
 
 class _Answer(msgspec.Struct):
+    """The result of one call: a value for each document, and the ids that the script needed but was not given."""
+
     value: list[msgspec.Raw] = []
     wanted: list[str] = []
 
 
 _decode = msgspec.json.Decoder(_Answer).decode
-Part = tuple[list[int], dict[str, str]]  # the places of some documents, and by id the JSON of what they may load
+# The input of one call: the indexes of its documents in the batch, and the JSON of the documents that the script may
+# load, by id.
+Part = tuple[list[int], dict[str, str]]
 
 
 class ManyCalls:
+    """Runs one script on successive batches, and remembers which documents the last batch has loaded."""
+
     def __init__(self, scripts: Scripts, program: Program, arguments: bytes) -> None:
         self._scripts = scripts
         self._program = program
         self._arguments = arguments
         self._plain = PlainCalls(scripts, program, arguments)
         self._recent: list[str] = []
-        self._is_proven = False  # the last calls have ended
+        self._is_proven = False  # True if the latest calls succeeded, so that several may run at once.
 
     def run(self, documents: Sequence[bytes], load: Load) -> list[bytes]:
-        """The JSON that the script gives for each document; b"" where a call of its own has to tell."""
+        """Return the script's output for each document, as JSON.
+
+        The output is b"" for a document that the caller has to run again in a call of its own.
+        """
         if self._plain.is_simple or len(documents) == 1:
             return self._plain.run(documents)
         results = [b""] * len(documents)
-        # Numbers that JavaScript would change need the exact way, in which each document has its own table of them.
+        # A document with a number that JavaScript would alter goes through `PlainCalls`, which keeps a table of the
+        # exact numbers for each document.
         exact = [at for at, each in enumerate(documents) if has_fragile_number(each)]
         for place, result in zip(exact, self._plain.run([documents[at] for at in exact]), strict=True):
             results[place] = result
@@ -51,7 +64,7 @@ class ManyCalls:
             parts.append(([next(left) for _ in texts], common))
         self._recent = []
         while parts:
-            # One part tries the script out, so that one that never ends costs the time of one call.
+            # Try an unproven script on a single part, so that an endless loop uses up the time of only one call.
             count = limits.ETL_SCRIPT_CALLS if self._is_proven else 1
             self._is_proven = self._run_parts(parts[:count], documents, load, results)
             parts = parts[count:] if self._is_proven else []
@@ -59,7 +72,10 @@ class ManyCalls:
         return results
 
     def _run_parts(self, parts: list[Part], documents: Sequence[bytes], load: Load, results: list[bytes]) -> bool:
-        """Fills in the results. False: a whole call has failed."""
+        """Run the parts in parallel and fill in `results`. Return False if a call has failed as a whole.
+
+        Documents for which the script needed further documents are run again with those.
+        """
         for _ in range(limits.SCRIPT_REPEATS):
             calls, again = (
                 [self._call([documents[at] for at in places], texts) for places, texts in parts],
@@ -84,7 +100,10 @@ class ManyCalls:
 
 
 def _texts(ids: Iterable[str], load: Load, size_bytes: int) -> dict[str, str]:
-    """As many as fit the size, except those with numbers that JavaScript would change."""
+    """Load documents until `size_bytes` is used up, and return their JSON by id ("null" for a missing one).
+
+    Documents with a number that JavaScript would alter are left out.
+    """
     texts = {}
     for id in ids:
         text = load(id) or b"null"

@@ -1,7 +1,10 @@
 """Runs the script of an ETL task over a batch of changes. `pynori/js/etl.js` has the functions that scripts call.
 
-A document takes the fastest way that can serve it: native steps, many documents in one call of a child process, or a
-call of its own, which also tells the output and the reason of a failure.
+The batch first goes to `ManyCalls`, which evaluates a simple script natively, and otherwise runs many documents in each
+call of a child process. A document that gets no valid result there is run again in a call of its own. Only such a call
+reports the script's debug output and the reason for a failure.
+
+The result is a list of *entries*. An entry is a change together with the objects that the script has loaded for it.
 """
 
 from __future__ import annotations
@@ -23,13 +26,16 @@ from pynori.etl.source import Change
 from pynori.js.bridge import QUESTION, ScriptOutcome, call_all, document_input
 from pynori.js.engine import Program
 
-REFERENCE: Final = "\x01"  # as in etl.js
+REFERENCE: Final = "\x01"  # The key with which etl.js marks a reference, for example to an attachment.
 TRANSFORMATION, LOAD = "Transformation", "Load"  # the steps at which a document can fail
 Value = TypeVar("Value")
 
 
 class Load(msgspec.Struct, Generic[Value], array_like=True, gc=False):
-    """One call of `loadTo`. options: as its flavour in etl.js gives them."""
+    """One call of `loadTo`: the name of the destination, and the fields of the loaded object.
+
+    `options` depends on the kind of target. etl.js fills it in, for example with partitions or a routing key.
+    """
 
     name: str
     fields: dict[str, Value]
@@ -40,18 +46,25 @@ Entry = tuple[Change, Sequence[Load[Any]]]
 
 
 class Failed(NamedTuple):
+    """A change that could not be sent, with the step (TRANSFORMATION or LOAD) at which it failed, and why."""
+
     change: Change
     step: str
     reason: str
-    is_waiting: bool = False  # for a change of other documents, so it is tried again by itself
+    # True if the failure may go away when other documents change. Such a change is retried automatically.
+    is_waiting: bool = False
 
 
 class Script:
-    """One thread at a time may use it. program: None for a task without a script. is_raw: fields stay JSON."""
+    """Runs one ETL script. Only one thread at a time may use it.
+
+    program: None for a task without a script.
+    is_raw: if true, the fields of loaded objects are left as JSON instead of being decoded.
+    """
 
     def __init__(self, database: Database, program: Program | None, arguments: dict[str, Any], is_raw: bool) -> None:
-        self.output: list[str] = []  # of the last `run`
-        self.size_bytes = 0  # of the JSON that it has made
+        self.output: list[str] = []  # The debug output of the last `run`.
+        self.size_bytes = 0  # The size of the JSON that the last `run` has produced.
         self._database = database
         self._program = program
         self._arguments = msgspec.json.encode(arguments)
@@ -59,7 +72,10 @@ class Script:
         self._decode = (_decode_raw if is_raw else _decode_values).decode
 
     def run(self, snapshot: DocumentSnapshot, changes: Sequence[Change]) -> tuple[list[Entry], list[Failed]]:
-        """The changes that it has accepted with their loads, and the others. Raises: JavaScriptError."""
+        """Run the script, and return the entries of the changes that succeeded, and the failures of the others.
+
+        A deletion does not go through the script, and gets an entry without loads. Raises: JavaScriptError.
+        """
         self.output, self.size_bytes = [], 0
         documents = [each for each in changes if not isinstance(each, Departure)]
         if self._many is None or not documents:
@@ -67,7 +83,7 @@ class Script:
         results = self._many.run([each.json for each in documents], partial(_load, snapshot))
         self.size_bytes = sum(map(len, results))
         loads, failed = list[Any](), list[Failed]()
-        with suppress(msgspec.DecodeError, RecursionError):  # some are missing
+        with suppress(msgspec.DecodeError, RecursionError):  # Some results may be missing or invalid.
             loads = self._decode(b"[%b]" % b",".join(results))
         if len(loads) != len(documents):
             loads, failed = self._run_singly(snapshot, documents, results)
@@ -78,7 +94,10 @@ class Script:
         return [each for each in entries if each[1] is not None], failed
 
     def ask(self, snapshot: DocumentSnapshot, id: str, calls: Sequence[Sequence[Any]]) -> list[Any]:
-        """The results of behavior functions; a call is a name and arguments. Raises: JavaScriptError."""
+        """Call behavior functions of the script, and return their results. Raises: JavaScriptError.
+
+        Each item of `calls` is the name of a function, followed by its arguments.
+        """
         (outcome,) = self._call(snapshot, [(b"{}", id)], msgspec.json.encode({"behaviors": calls}))
         if isinstance(outcome, JavaScriptError):
             raise outcome
@@ -88,7 +107,10 @@ class Script:
     def _run_singly(
         self, snapshot: DocumentSnapshot, documents: Sequence[Any], results: Sequence[bytes]
     ) -> tuple[list[Any], list[Failed]]:
-        """Make the calls whose results are missing or wrong."""
+        """Run each document whose result is missing or invalid in a call of its own.
+
+        Return the loads of all documents, with None for those that failed, and the failures.
+        """
         loads, failed = [self._decoded(each) for each in results], []
         left = [place for place, each in enumerate(loads) if each is None]
         outcomes = self._call(snapshot, [(documents[at].json, documents[at].id) for at in left], self._arguments)

@@ -1,8 +1,12 @@
-"""Reads the changes that an ETL script has yet to see, and measures how many there are.
+"""Reads the changes that an ETL script has not processed yet, and measures how many there are.
 
-A position is an etag of the instance that wrote it, and a change vector of the versions that are done. Another instance
-reads its stream from the beginning and passes over those versions. It first cuts the vector down to what it has itself:
-it may be about to send an older version than the target has, and then has to send the newer one when that arrives.
+A script's progress is a `Position`. It consists of an etag, which is valid only on the instance that stored it, and a
+change vector that covers all versions that have been sent.
+
+When another instance takes the task over, it cannot use the etag. It reads its own item stream from the beginning, and
+skips the versions that the change vector covers. It first reduces the vector to the versions that it has itself. The
+reason is that it may be behind, and overwrite the target with an older version. It must then send the newer version
+again when that arrives by replication.
 """
 
 from __future__ import annotations
@@ -20,8 +24,8 @@ from pynori.documents.kinds import Flag, Kind
 from pynori.documents.stream.readers import Departure, with_departures
 from pynori.documents.wire import counts_of
 
-_ITEMS, _COUNTS = 1, 2  # ScanForm of `bulk/subscriptions.pyx`
-_WITH_ARCHIVED: Final = 1  # an ArchivedRule
+_ITEMS, _COUNTS = 1, 2  # Values of ScanForm in `bulk/subscriptions.pyx`: return the items, or only count.
+_WITH_ARCHIVED: Final = 1  # The ArchivedRule that includes archived documents.
 _HILO: Final = "@hilo"
 
 
@@ -34,20 +38,21 @@ class Extension(NamedTuple):
     json: bytes
     document: StoredDocument
     row: StreamItem
-    is_alone: bool  # no later change of the document brings it along
+    is_alone: bool  # True if it must be sent by itself, because no later change of the document will carry it.
 
 
 Change = StoredDocument | Departure | Extension  # a Departure stands for any deletion
 
 
 class Position(NamedTuple):
-    """How far a script has come, on one instance."""
+    """How far a script has come: an etag of this instance, and the change vector `seen` of the versions sent."""
 
     etag: int
     seen: str
 
     @classmethod
     def of(cls, stored: Mapping[str, Any], database: Database) -> Position:
+        """Convert a stored position, which another instance may have written, to one for this instance."""
         if stored.get("Instance") == database.id and stored["Etag"] <= database.last_etag:
             return cls(stored["Etag"], stored["Seen"])
         here, entries = counts_of(database.change_vector), []
@@ -58,7 +63,10 @@ class Position(NamedTuple):
         return cls(0, ", ".join(entries))
 
     def moved(self, etag: int, vector: str, database: Database) -> Position:
-        """vector: what else is done once the stream is done up to the etag."""
+        """Return the position after the stream has been sent up to `etag`.
+
+        `vector` covers any further versions that count as sent at that point.
+        """
         own = f"{database.node_tag}:{etag}-{database.id}" if etag else ""
         return Position(etag, merge_vectors(merge_vectors(self.seen, vector), own))
 
@@ -71,7 +79,7 @@ class Position(NamedTuple):
 
 
 class Backlog(NamedTuple):
-    """What follows a position, as far as it was counted."""
+    """Statistics of the changes after a position. `is_complete` is false if counting stopped at its limit."""
 
     changes: int = 0
     first_ticks: int = 0  # when the oldest of them was written
@@ -80,7 +88,10 @@ class Backlog(NamedTuple):
 
 
 class Source:
-    """The changes of some collections; (): of all. extensions: the kinds of those that are followed too."""
+    """Reads the changes of some collections, or of all if `collections` is empty.
+
+    extensions: the kinds of extensions (attachments, counters, time series) whose changes are read too.
+    """
 
     def __init__(self, database: Database, collections: Sequence[str], extensions: Sequence[Kind] = ()) -> None:
         self._database = database
@@ -89,12 +100,13 @@ class Source:
         self._extensions = extensions
 
     def has(self, collection: str) -> bool:
+        """Return whether the script reads a collection. "All collections" does not include that of the HiLo ids."""
         return key_of(collection) in self._keys if self._keys else collection != _HILO
 
     def read(
         self, snapshot: DocumentSnapshot, position: Position, count_max: int, size_bytes: int
     ) -> tuple[list[Change], int]:
-        """The changes after a position in the order of their etags, and the etag up to which they are complete."""
+        """Return the next changes after a position in etag order, and the etag up to which none is missing."""
         end, start, seen = snapshot.counts()[2], position.etag, position.seen
         found: list[Any] = []
         for scan in self._scans(snapshot, seen, _ITEMS, count_max, size_bytes // (len(self._collections) or 1)):
@@ -112,15 +124,19 @@ class Source:
         return found, end
 
     def again(self, snapshot: DocumentSnapshot, id: str, collection: str) -> list[Change]:
-        """What brings the target up to date with one id, which was in the collection when it failed."""
+        """Return the changes that bring the target up to date with one id, in order to retry it.
+
+        `collection` is the collection that the document was in when it failed.
+        """
         document = snapshot.get(id)
         if document is None and (newest := snapshot.newest(id)) is not None and newest.kind == "CONFLICT":
-            return []  # its resolution is still to come
+            return []  # The item stream will deliver the document when the conflict is resolved.
         has_left = document is None or key_of(document.collection) != key_of(collection)
         found: list[Change] = [Departure(0, id, collection, "")] if has_left else []
         return found + ([document] if document is not None and self.has(document.collection) else [])
 
     def backlog(self, snapshot: DocumentSnapshot, position: Position) -> Backlog:
+        """Count the changes after a position, without reading their documents."""
         last_etag, scans = snapshot.counts()[2], list(self._scans(snapshot, position.seen, _COUNTS))
         for scan in scans:
             scan.read(position.etag, last_etag, True)
@@ -132,9 +148,10 @@ class Source:
         )
 
     def done_until(self, snapshot: DocumentSnapshot, position: Position, now_ticks: int) -> int:
-        """For an instance that stands by: an etag up to which the responsible one has sent everything.
+        """Return an etag of this instance up to which the instance that runs the task has sent everything.
 
-        Each instance makes the output of its indexes for itself, so no vector covers that. It counts as sent when it is
+        This is called on an instance that does not run the task. Documents that indexes output need a rule of their
+        own: each instance creates them for itself, so no change vector covers them. They count as sent once they are
         older than ETL_OUTPUT_KEPT_MS.
         """
         changes, end = self.read(snapshot, position, limits.ETL_STANDBY_ITEMS, limits.ETL_BATCH_SIZE_BYTES)
@@ -159,6 +176,7 @@ class Source:
     def _read_extensions(
         self, snapshot: DocumentSnapshot, position: Position, end: int, size_bytes: int
     ) -> tuple[list[Change], int]:
+        """Return the changes of extensions up to the etag `end`, and that etag, lowered if a limit was reached."""
         start, rows = max(position.etag, counts_of(position.seen).get(self._database.id, 0)), []
         for kind in self._extensions:
             rows += (found := snapshot.extensions_since(kind, start, limits.ETL_EXTENSION_ITEMS))
@@ -193,4 +211,5 @@ def _deletion(tombstone: StreamItem) -> Departure:
 
 
 def _is_covered(vector: str, seen: str) -> bool:
+    """Return whether the change vector `seen` includes the version with the change vector `vector`."""
     return bool(vector) and compare_vectors(vector, seen) in ("equal", "older")

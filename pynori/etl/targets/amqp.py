@@ -23,7 +23,7 @@ from pynori.runtime.time.clock import SystemClock
 
 URL: Final = re.compile(r"(?is)\s*(amqps?)://(?:[^/?#]*@)?([^@/?#]*(?:/[^@?#]*)?)(?:\?[^@]*)?")
 TLS_FILES: Final = ("cacertfile", "certfile", "keyfile")
-# By their names in RabbitMQ's URLs, how the options are spelt within pika's `ssl_options`.
+# Maps the name of each TLS option in RabbitMQ's URLs to its spellings in pika's `ssl_options`.
 _TLS_OPTIONS: Final = {
     "cacertfile": ("ca_certs", "cafile"),
     "certfile": ("certfile",),
@@ -75,7 +75,10 @@ def parse_url(url: str) -> tuple[Any, dict[str, str]]:
 
 
 class Connection:
-    """Its methods block, and raise Unavailable. on_return gets the method and the properties of an unrouted message."""
+    """A connection to a broker. Its methods block, and raise Unavailable if the broker cannot be used.
+
+    `on_return` is called with pika's method frame and properties for each message that the broker could not route.
+    """
 
     def __init__(self, url: str, address: str, folders: Folders, on_return: Callable[[Any, Any], None]) -> None:
         import pika
@@ -146,7 +149,11 @@ class Connection:
             self.call("confirm_delivery", self._note_confirmation)
 
     def _wait(self, is_done: Callable[[], bool]) -> None:
-        """An alarm has no limit, since the broker would still deliver what it was sent before the task gave up."""
+        """Run pika's event loop until `is_done()` is true. Raises: Unavailable after ETL_TIMEOUT_MS.
+
+        The timeout is suspended during an alarm, in which the broker blocks publishers. Giving up would not help then,
+        since the broker would later still deliver what it has been sent.
+        """
         began_ms = _now_ms()
         while True:
             self._raise_failure()
@@ -200,6 +207,7 @@ class Connection:
 
 
 def _renamed_ssl_options(literal: str) -> dict[str, str]:
+    """Parse pika's `ssl_options`, a Python literal, and return the options under RabbitMQ's names."""
     names = {spelling: name for name, spellings in _TLS_OPTIONS.items() for spelling in spellings}
     with suppress(ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
         options = ast.literal_eval(literal) or {}

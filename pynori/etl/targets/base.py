@@ -1,4 +1,12 @@
-"""The interface of the targets of ETL tasks, and how a batch is split until its faulty documents stand alone."""
+"""The interface that all targets of ETL tasks implement.
+
+A target writes batches of *entries*. An entry is a change together with the objects that the script has loaded for it.
+Writing can go wrong in two ways. `Refused` blames a document, which is recorded as failed while the task goes on. Any
+other error is an *outage*, after which the batch is tried again.
+
+Most targets refuse a batch without saying which document is at fault. `HalvingTarget` finds that document by splitting
+the batch in halves repeatedly.
+"""
 
 from __future__ import annotations
 
@@ -70,10 +78,10 @@ class Neighbour(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Setting:
-    """All that a target is created from.
+    """Everything that is needed to create a target.
 
-    string: the connection string.
-    identity: differs for each script and each of its resets.
+    string: the definition of the connection string.
+    identity: a string that is unique to the script, and changes each time the script is reset.
     url: the URL of the first node.
     """
 
@@ -102,7 +110,7 @@ class Target(ABC):
     """
 
     needs_script: ClassVar[bool] = True
-    is_raw: ClassVar[bool] = True  # it takes the fields of loaded objects as JSON
+    is_raw: ClassVar[bool] = True  # Whether the target takes the fields of loaded objects as undecoded JSON.
     has_cascades: ClassVar[bool] = False  # a deletion can reach what another script has loaded
     takes_deletions = True
     batch_items: ClassVar[tuple[int, int]] = limits.ETL_FIRST_BATCH_ITEMS, limits.ETL_BATCH_ITEMS  # at first, at most
@@ -111,10 +119,11 @@ class Target(ABC):
     def __init__(self, setting: Setting) -> None:
         self.setting = setting
         self.extensions: Sequence[Kind] = ()  # the kinds of extensions whose changes the target wants
-        self.memory: dict[str, Any] = {}  # is stored with the position; replace it, never change it in place
+        # State of the target that is stored with the position. Replace the dictionary, never change it in place.
+        self.memory: dict[str, Any] = {}
         self.sequence = 0  # how many changes the stored batches have loaded
         self.processed: list[Change] = []  # documents of the last batch that are to be deleted from the source
-        self.read_unsent: Callable[[], list[Unsent]] = list  # is set for each batch, if it has cascades
+        self.read_unsent: Callable[[], list[Unsent]] = list  # Set for each batch, if `has_cascades` is true.
         self.neighbours: Sequence[Neighbour] = ()  # is set for each batch
         # Set for each batch: the schema and name of the tables from which the documents of the script come.
         self.source_tables: Collection[tuple[str, str]] = ()

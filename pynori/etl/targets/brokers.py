@@ -13,7 +13,9 @@ JSON: Final = "application/json"
 
 
 class Message(NamedTuple):
-    place: int  # of its document in the batch
+    """One message to send. A document can produce several, which `index_in_document` numbers from 0."""
+
+    place: int  # The index of its document in the batch.
     index_in_document: int
     queue: str  # an exchange or a topic
     routing_key: str
@@ -22,14 +24,18 @@ class Message(NamedTuple):
 
 
 class Receipt(NamedTuple):
-    """What has become of some messages. The broker has confirmed those that it does not name."""
+    """The outcome of `Broker.send`. Every message that is neither refused nor postponed has been confirmed."""
 
-    refused: dict[int, str]  # by the place of a document, why one of its messages can never be sent
-    postponed: Sequence[Message] = ()  # in their order: there was no room for them, or for one before them
+    refused: dict[int, str]  # By `Message.place`, why a message of that document can never be sent.
+    # The messages to send again later, in order. The broker had no room for them, or for an earlier one.
+    postponed: Sequence[Message] = ()
 
 
 class Broker(ABC):
-    """One connection. declares: it creates the queues that are missing. Raises: InvalidArgument, Unavailable."""
+    """One connection to a message broker. If `declares` is true, it creates the queues that are missing.
+
+    Raises: InvalidArgument, Unavailable.
+    """
 
     def __init__(self, settings: Definition, folders: Folders, declares: bool) -> None:
         self._address = self.address(settings)
@@ -37,7 +43,7 @@ class Broker(ABC):
     @classmethod
     @abstractmethod
     def address(cls, settings: Definition) -> str:
-        """For people, without passwords."""
+        """Return the broker's address for display, without passwords."""
 
     @classmethod
     @abstractmethod

@@ -1,8 +1,10 @@
-"""The commands that bring one change to another document database, by RavenDB's rules for ETL scripts.
+"""Turns a change into the batch commands for another document database, by RavenDB's rules for ETL scripts.
 
-An object that is loaded to the document's own collection keeps its id. Others get ids below a prefix, and all documents
-with that prefix are deleted first. Attachments, counters and time series are read when they are sent, so they are never
-older than the change.
+An object that the script loads to the document's own collection keeps the document's id. An object for another
+collection gets a generated id, such as `orders/1/lines/2`. Before such objects are put, all documents with their prefix
+(`orders/1/lines/`) are deleted, which removes the objects of the previous version.
+
+Attachments, counters and time series are read at the time they are sent, so they are never older than the change.
 """
 
 from __future__ import annotations
@@ -97,7 +99,8 @@ class Commands:
         deletions = list(self._deletions(document, keeps_own=has_own and not self.adds))
         replaces = bool(deletions) and self.may_delete(snapshot, document, False)
         yield from deletions if replaces else ()
-        # Where earlier objects stay, the time of the version keeps the ids apart. A repeat makes the same ones.
+        # If the objects of earlier versions are not deleted, the version's timestamp keeps the new ids distinct from
+        # theirs. Repeating the batch produces the same ids.
         version = "" if replaces else re.sub(r"\D", "", document.last_modified) + "-"
         counts = dict.fromkeys(self._loaded, 0)
         for load in loads:

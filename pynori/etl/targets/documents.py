@@ -1,4 +1,9 @@
-"""ETL to a document database, Pynori or RavenDB: batches of commands over HTTP. `commands.py` makes them."""
+"""The ETL target for another document database, either Pynori or RavenDB.
+
+`commands.py` turns each change into batch commands, and this module posts them over HTTP. Much of it makes sure that a
+deletion or a generated id does not harm a document that another source document, or another script, has put into the
+target. `pynori/etl/DESIGN.md` has those rules under "What a deletion may reach".
+"""
 
 from __future__ import annotations
 
@@ -302,7 +307,9 @@ class DocumentTarget(HalvingTarget):
         if at_prefix is not None and self._source.has(at_prefix.collection):
             return True
         reads = self.setting.database.blocking_reads()
-        if reads is not None:  # ids with one prefix are in any shard. True is safe: each id is then looked at.
+        # The database is sharded, and ids with this prefix may be in any shard. A needless True is harmless, because
+        # the caller then checks each id.
+        if reads is not None:
             return reads.has_prefix(prefix)
         return any(self._source.has(document.collection) for document in snapshot.by_prefix(prefix))
 
@@ -371,7 +378,8 @@ class DocumentTarget(HalvingTarget):
                 raise Unavailable(f"cannot write to {self.address(self.setting.string)}: {reason}") from None
             if error.wire_name.endswith(_COLLECTION_MISMATCH):  # another script may be about to delete the old copy
                 raise Blocked(reason) from None
-            # A counter may change while its document has not arrived. It goes along when that does.
+            # A counter may change before its document has reached the target. That error is ignored, because the
+            # counter will be sent with the document.
             is_early = len(entries) == 1 and isinstance(entries[0][0], Extension)
             if not (is_early and error.wire_name.endswith(_MISSING_DOCUMENT)):
                 raise Refused(reason) from None
@@ -414,7 +422,10 @@ class DocumentTarget(HalvingTarget):
 
 
 def _is_doubtful(error: RequestFailed) -> bool:
-    """Return whether an error may be that of a document. The outage of a shard fails only some, and is none."""
+    """Return whether an error is unknown, so that either a document or the target may have caused it.
+
+    An unavailable shard also fails only some documents, but it is known to be an outage.
+    """
     return error.status == 500 and error.wire_name != ShardUnavailable.wire_name and not _is_fault(error)
 
 

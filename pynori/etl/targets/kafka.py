@@ -18,7 +18,8 @@ from pynori.runtime.scheduling import jobs
 class Kafka(Broker):
     """An idempotent producer, which keeps the order of each partition through its retries."""
 
-    # These run programs or load code, or would give up the order and the confirmation of messages.
+    # Options that a connection string may not set. They run programs or load code, or would give up the order and the
+    # confirmation of messages.
     _FORBIDDEN: Final = re.compile(
         r"plugin\..*|.*\.cmd|ssl\.(engine\..*|providers)|test\..*|transactional\.id|enable\.idempotence|(request\.required\.)?acks"
         r"|delivery\.report\.only\.error|.*_cb|on_delivery|logger|debug"
@@ -75,7 +76,7 @@ class Kafka(Broker):
             e.place: f"'{e.queue[:60]}' is not a valid topic" for e in messages if not self._TOPIC.fullmatch(e.queue)
         }
         try:
-            if not self._is_known:  # a wrong address shows sooner than by the timeout of a message
+            if not self._is_known:  # This detects a wrong address sooner than the timeout of a message would.
                 self._producer.list_topics(timeout=limits.CHANNEL_OPEN_MS / 1_000)
                 self._is_known = True
         except KafkaException as error:

@@ -1,8 +1,12 @@
-"""ETL to Parquet: each batch adds one file to each partition that it has rows for, in a folder or a bucket.
+"""The ETL target that writes Parquet files to a folder or an S3 bucket.
 
-The name of a file counts the changes that the script has stored before it, so a batch that is repeated replaces its own
-files. The types of a table's columns are remembered with the position. `pynori/etl/FORMAT.md` has both versions of the
-format. In version 2 all files of a table have the same columns, and a second folder says which documents have no rows.
+Each batch adds one file to each partition for which it has rows. A file's name contains the number of changes that the
+script had stored before the batch, so a batch that is repeated replaces its own files. The types of each table's
+columns are kept in `Target.memory`, which is stored with the position.
+
+There are two versions of the format, which `pynori/etl/FORMAT.md` describes. In version 2, all files of a table have
+the same columns, each row says which batch wrote it (VERSION_COLUMN), and the folder DELETED_FOLDER lists the documents
+that have no rows in the table.
 """
 
 from __future__ import annotations
@@ -47,7 +51,10 @@ _PATH_SIZE_MAX: Final = 768  # a key in a bucket has 1,024 bytes
 
 
 class _TablesFolder(Folder):
-    """Keeps a file out of its table's folder until it is whole, since readers take every file there for Parquet."""
+    """A folder that keeps each file out of its table's subfolder until the file is complete.
+
+    Readers take every file in a table's folder for Parquet, and would fail on an unfinished one.
+    """
 
     writer = ""  # tells shards apart, which may add columns to the same file at once
 
@@ -56,6 +63,8 @@ class _TablesFolder(Folder):
 
 
 class ParquetTarget(Target):
+    """Writes the objects that a script loads as rows of Parquet tables."""
+
     is_raw = False
     batch_items = limits.ETL_PARQUET_ITEMS, limits.ETL_PARQUET_ITEMS
     batch_size_bytes = limits.ETL_PARQUET_FILE_SIZE_BYTES
@@ -132,6 +141,7 @@ class ParquetTarget(Target):
         return self.setting.database.neighbours is not None
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
+        """Build the rows of all entries and group them by partition, and then write one file for each partition."""
         self.open()
         earlier = self._known_types(entries)
         tables = self._with_declared(earlier)
@@ -200,7 +210,10 @@ class ParquetTarget(Target):
         return max(0, limits.ETL_PARQUET_PAUSE_MS - idle_ms)
 
     def _check_folder(self, folder: str) -> None:
-        """A table may have the name of a link, or of the data directory. Raises: Refused."""
+        """Raise Refused if a table's folder is not an allowed path.
+
+        The script chooses the table's name, which could be that of a symbolic link or of the data directory.
+        """
         try:
             for base in self.paths(self.setting.task, self.setting.string):
                 self.setting.folders.allowed(f"{base.strip()}/{folder}")
@@ -218,7 +231,10 @@ class ParquetTarget(Target):
         return row | {METADATA: own_metadata(row[METADATA])} if METADATA in row else row
 
     def _folder_of(self, load: Load[Any]) -> str:
-        """Return the folder in the form that readers know from Hive. No name can lead out of it. Raises: Refused."""
+        """Return the folder of a loaded object in Hive's form, `table/name=value/...`. Raises: Refused.
+
+        Names and values are escaped, so that none can lead out of the destination.
+        """
         if not load.name.strip(".") or (self._format > 1 and load.name == DELETED_FOLDER):
             raise Refused(f"a table cannot have the name '{load.name}'", TRANSFORMATION)
         parts = [_escaped(load.name)]
@@ -228,6 +244,7 @@ class ParquetTarget(Target):
         return folder
 
     def _with_row(self, tables: dict[str, Types], table: str, row: Row) -> dict[str, Types]:
+        """Return the column types of all tables after a row is added to one of them. Raises: Refused."""
         if self._format > 1 and table not in tables:
             own = {self._id_column(table): STRING, TIME_COLUMN: INTEGER, VERSION_COLUMN: INTEGER}
             tables = tables | {table: own | self._declared.get(table.lower(), {})}
@@ -248,6 +265,7 @@ class ParquetTarget(Target):
     # ---- version 2
 
     def _next_version(self) -> int:
+        """Return the value of VERSION_COLUMN for a new batch: microseconds since 1970, and above the last one."""
         last: int = self.memory.get("Version", 0)
         return max((now_ticks() - _TICKS_1970) // 10, last + 1)
 
@@ -291,7 +309,10 @@ class ParquetTarget(Target):
         return {table: types | self._declared.get(table.lower(), {}) for table, types in tables.items()}
 
     def _extend_files(self, earlier: dict[str, Types], tables: dict[str, Types]) -> None:
-        """Add the new columns of each table to its files, since readers take the columns of the first for all."""
+        """Rewrite the existing files of each table that has gained columns, with nulls in those columns.
+
+        Readers such as pandas assume that all files have the columns of the first.
+        """
         for table, types in earlier.items():
             if types.keys() == tables[table].keys():
                 continue
@@ -304,7 +325,7 @@ class ParquetTarget(Target):
                         file.write(content)
 
     def _files_of(self, table: str) -> Iterator[tuple[Destination, str]]:
-        """Yield the files of version 2 that a table has. A bucket that only lets the task write shows none."""
+        """Yield the version 2 files of a table. A bucket that the task may write to but not list yields none."""
         try:
             self._check_folder(self._folder_of(Load(table, {}, ())))
         except Refused:
@@ -348,7 +369,7 @@ def choose_format(task: Definition, earlier: Definition | None, default: int) ->
 
 
 def destinations_of(string: Definition, folders: Folders) -> list[Destination]:
-    """Of a connection string. Raises: InvalidArgument."""
+    """Return the folder and the bucket that a connection string names. Raises: InvalidArgument."""
     found = _destinations(string)
     for kind, settings in found.items():
         if kind not in ("Local", "S3") or settings.get("GetBackupConfigurationScript"):
@@ -368,7 +389,7 @@ def _destinations(string: Definition) -> dict[str, Definition]:
 
 
 def _check_columns(table: Definition) -> None:
-    """Raises: InvalidArgument."""
+    """Validate the columns that an item of `OlapTables` declares. Raises: InvalidArgument."""
     columns = table.get("Columns") or {}
     if len(columns) > limits.ETL_COLUMNS_MAX:
         raise InvalidArgument(f"a table can have at most ETL_COLUMNS_MAX ({limits.ETL_COLUMNS_MAX}) columns")

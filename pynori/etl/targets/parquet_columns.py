@@ -1,4 +1,7 @@
-"""The types of the columns of Parquet tables, and the files that hold rows of those types. See FORMAT.md."""
+"""Infers the types of the columns of Parquet tables from their rows, and encodes rows as Parquet files.
+
+`pynori/etl/FORMAT.md` describes the types.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from pynori import limits
 from pynori.etl.script import TRANSFORMATION
 from pynori.etl.targets.base import Refused, encode
 
-Types = dict[str, str]  # by column, in RavenDB's words
+Types = dict[str, str]  # Maps the name of a column to RavenDB's name for its type.
 Row = dict[str, Any]
 STRING, BOOLEAN, TIMESTAMP, INTEGER, DECIMAL, DOUBLE = TYPES = (
     "String",
@@ -22,14 +25,16 @@ STRING, BOOLEAN, TIMESTAMP, INTEGER, DECIMAL, DOUBLE = TYPES = (
     "Decimal",
     "Double",
 )
-_NUMBERS: Final = (INTEGER, DECIMAL, DOUBLE)  # each holds those before it
+_NUMBERS: Final = (INTEGER, DECIMAL, DOUBLE)  # From the narrowest to the widest.
 _TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,7})?(?:Z|[-+]\d\d:\d\d)?")
 _DECIMAL_STEP, _DECIMAL_MIN, _DECIMALS = Decimal("1e-18"), Decimal("1e-9"), Context(prec=38)
 _NAME_SIZE_MAX: Final = 255
 
 
 def with_row(tables: dict[str, Types], table: str, row: Row, widens: bool) -> dict[str, Types]:
-    """Return the types of all tables once one of them has a row. Changes nothing in place. Raises: Refused.
+    """Return the column types of all tables after a row is added to `table`. Raises: Refused.
+
+    The argument `tables` is not modified.
 
     widens: a numeric column has the narrowest type that holds its values so far. Otherwise no type ever changes.
     """
@@ -61,11 +66,12 @@ def with_row(tables: dict[str, Types], table: str, row: Row, widens: bool) -> di
 
 
 def shown(value: Any, type: str) -> Any:
-    """Objects and arrays are stored as JSON."""
+    """Return a value as a column of this type stores it. In a string column, other values become their JSON."""
     return encode(value).decode() if type == STRING and not isinstance(value, str | None) else value
 
 
 def file_of(types: Types, rows: list[Row]) -> memoryview:
+    """Encode rows as a Parquet file with these columns."""
     import pyarrow
 
     converters: dict[str, Callable[[Any], Any]] = {
@@ -148,7 +154,7 @@ def _holds(type: str, number: int | Decimal) -> bool:
 
 
 def _time_of(text: str) -> datetime | None:
-    """Without an offset it is in UTC."""
+    """Parse a timestamp, or return None if the string is not one. Without an offset it is taken to be in UTC."""
     try:
         time = datetime.fromisoformat(text) if _TIMESTAMP.fullmatch(text) else None
         return time and (time.astimezone(UTC) if time.tzinfo else time.replace(tzinfo=UTC))

@@ -1,8 +1,11 @@
-"""ETL to queues: each loaded object becomes a CloudEvent in binary mode, whose attributes are headers.
+"""The ETL target for message brokers: RabbitMQ and Kafka.
 
-A position is stored only as far as the broker has confirmed the messages, and a repeat keeps their order. So each
-message arrives at least once, and the last one of a document is its newest. When a queue is full, the rest of the batch
-is postponed: the run stores its position, and brings that rest again.
+Each loaded object becomes a CloudEvent in binary mode, which means that the object is the message's body and the
+event's attributes are its headers.
+
+The position is stored only as far as the broker has confirmed the messages, and a repeated batch keeps their order. So
+each message arrives at least once, and the last message about a document is its newest. When a queue is full, the rest
+of the batch is *postponed*: the task stores its position up to that point, and passes the rest again later.
 """
 
 from __future__ import annotations
@@ -24,7 +27,9 @@ from pynori.parts.fields import OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.system.extras import require_extra
 
 BROKERS: dict[str, type[Broker]] = {"RabbitMq": RabbitMq, "Kafka": Kafka}
-NODE_URL: Final = "NodeUrl"  # in the memory: with which the source of its events begins, whichever node sends them
+# The key in `Target.memory` of the URL with which each event's `source` begins. It is stored so that the source stays
+# the same whichever node sends the events.
+NODE_URL: Final = "NodeUrl"
 _ATTRIBUTES: Final = ("Id", "Type", "Source", "PartitionKey", "DataSchema", "Subject", "Time")
 _TYPES: Final = ("None", "Kafka", "RabbitMq", "AzureQueueStorage", "AmazonSqs", "AzureServiceBus")  # by their numbers
 
@@ -37,7 +42,8 @@ class QueueTarget(Target):
         queues = setting.task.get("Queues") or ()
         self._emptying = {each["Name"].lower() for each in queues if each.get("DeleteProcessedDocuments")}
         self._broker: Broker | None = None
-        # Of the postponed entries, by their etags and ids: how many first messages are confirmed, and why one failed.
+        # For each postponed entry, by its etag and id: how many of its first messages the broker has confirmed, and why
+        # it was refused, if it was.
         self._confirmed: dict[tuple[int, str], int] = {}
         self._refused: dict[tuple[int, str], str] = {}
 
@@ -96,7 +102,10 @@ class QueueTarget(Target):
             broker.close()
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
-        """A refused message does not end the batch. What follows the last allowed failure is sent again later."""
+        """Send the messages of the entries, and return at most `failures_max` failures.
+
+        A refused message does not stop the batch. The entries after the last allowed failure are sent again later.
+        """
         self.open()
         assert self._broker is not None
         if NODE_URL not in self.memory:
@@ -136,7 +145,7 @@ class QueueTarget(Target):
         return {"Summary": [{"QueueName": name, "Messages": messages} for name, messages in queues.items()]}
 
     def _postpone(self, entries: Sequence[Entry], receipt: Receipt) -> int:
-        """Remember what the broker has of the entries that come again, and return the number of the others."""
+        """Record what the broker already has of the postponed entries, and return how many entries precede them."""
         first_missing: dict[int, int] = {}
         for message in receipt.postponed:
             if message.place not in receipt.refused:
@@ -171,7 +180,10 @@ def _messages(place: int, entry: Entry, source: str, start: int) -> Iterator[Mes
 
 
 def _source_path(setting: Setting) -> str:
-    """Return the path of the task, and of the script if an earlier one makes events with the same ids."""
+    """Return the path in the `source` attribute of events, which names the database and the task.
+
+    It also names the script if an earlier script reads the same documents, since their events have the same ids.
+    """
     path = f"/{quote(setting.database_name)}/{quote(setting.task['Name'])}"
     own = {name.lower() for name in setting.transform.collections}
     for script in setting.task["Transforms"]:

@@ -1,7 +1,9 @@
-"""Sends messages to RabbitMQ. One counts as sent only when the broker has confirmed it.
+"""Sends messages to RabbitMQ. A message counts as sent only when the broker has confirmed it.
 
-Messages go out in windows, which double while all are confirmed. A full queue refuses a message: that ends the attempt,
-and the next begins with a window of one. A message that no queue takes comes back, and is a failure of its document.
+Messages are published in *windows*: groups that are sent together before their confirmations are awaited. The window
+size doubles each time all messages are confirmed. A full queue refuses a message, which ends the attempt, and the next
+attempt starts with a window of one. A message that the broker cannot route to any queue is returned, and its document
+fails.
 """
 
 from __future__ import annotations
@@ -36,7 +38,8 @@ class RabbitMq(Broker):
         self._has_been_full = False
         self._refusal = ""  # why the last attempt has ended early
         self._returned: dict[int, str] = {}
-        self._places: dict[tuple[Any, ...], list[int]] = {}  # by what a message that comes back tells of itself
+        # Finds the documents of a returned message, by its exchange, routing key and headers.
+        self._places: dict[tuple[Any, ...], list[int]] = {}
         self._connection = Connection(_url_of(settings), self._address, folders, self._note_return)
 
     @classmethod
@@ -130,6 +133,7 @@ class RabbitMq(Broker):
         self._refusal = f"{queue} refuses messages, and is probably full"
 
     def _find_unfit(self, messages: Sequence[Message]) -> dict[int, str]:
+        """Return, by `Message.place`, the documents that have a message which can never be sent, with the reason."""
         return {message.place: reason for message in messages if (reason := self._why_unfit(message))}
 
     def _why_unfit(self, message: Message) -> str:
@@ -143,9 +147,10 @@ class RabbitMq(Broker):
         return f"the message is larger than the broker's max_message_size ({self._size_bytes_max})" if is_large else ""
 
     def _declare(self, exchange: str, queue: str) -> None:
-        """Create a queue, or a fanout exchange with a queue of its name, as in RavenDB.
+        """Create a queue, or a fanout exchange that is bound to a queue of the same name, as RavenDB does.
 
-        An exchange of another form keeps its own routes. A queue of another form, such as a quorum queue, is bound.
+        If the exchange already exists with other properties, its bindings are left alone. If the queue does, for
+        example as a quorum queue, it is bound as it is.
         """
         if self._declares and not (exchange or queue).startswith("amq."):
             if not exchange:
@@ -167,7 +172,7 @@ class RabbitMq(Broker):
         return True
 
     def _note_return(self, method: Any, properties: Any) -> None:
-        """The broker returns a message before it confirms it."""
+        """Record that the broker could not route a message. It returns such a message before it confirms it."""
         self._declared.clear()  # a queue may have been deleted
         for place in self._places.get((method.exchange, method.routing_key, *sorted(properties.headers.items())), ()):
             self._returned[place] = f"no queue takes the routing key '{method.routing_key}' of '{method.exchange}'"

@@ -1,6 +1,8 @@
-"""Tells whether a deletion has to wait, because it would cascade to rows of the task that may be out of date.
+"""Decides whether deleting a row has to wait, because it would cascade to child rows that may be out of date.
 
-Such a row may belong to a document that has been moved to another parent already, by a change that has yet to arrive.
+Suppose an order is moved to another customer, and the old customer is then deleted. If the deletion reached the target
+before the order's change, ON DELETE CASCADE would remove the order. So the deletion is *held* until the scripts that
+load the child tables have caught up.
 """
 
 from __future__ import annotations

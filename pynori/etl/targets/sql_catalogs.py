@@ -1,4 +1,8 @@
-"""Reads what decides how the rows of a table are changed: its unique keys, its defaults, and who refers to it."""
+"""Reads the description of a table from the catalog of PostgreSQL, MySQL or SQLite.
+
+`sql_tables.py` needs a table's unique keys, its defaults and the foreign keys that point to it, in order to decide how
+its rows can be changed.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +52,10 @@ class Reference(NamedTuple):
 
 
 class Catalog(ABC):
-    """Its methods take the quoted name of a table that exists, and raise the errors of the driver."""
+    """Reads the catalog through a cursor.
+
+    Its methods take the quoted name of a table that exists, and raise the errors of the driver.
+    """
 
     def __init__(self, cursor: Any) -> None:
         self._cursor = cursor
@@ -145,7 +152,7 @@ class PostgreSqlCatalog(Catalog):
 
 
 class MySqlCatalog(Catalog):
-    """It finds the foreign keys of the same database, in the tables on which the user has some privilege."""
+    """MySQL's catalog. It sees foreign keys only in the same database, in tables where the user has a privilege."""
 
     _TABLE: Final = """
         SELECT t.TABLE_NAME, t.TABLE_TYPE = 'VIEW', e.TRANSACTIONS = 'YES'
@@ -244,7 +251,10 @@ class SqliteCatalog(Catalog):
 
 
 def _sqlite_default(declared: str) -> str:
-    """Return a default as an expression. In a definition a name stands for a string, and elsewhere for a column."""
+    """Convert the default of a column definition to an expression that UPDATE can use.
+
+    A name is turned into a string literal: it stands for a string in a definition, but for a column elsewhere.
+    """
     if _SQLITE_QUOTED_WORD.fullmatch(declared):
         quote = declared[-1]
         declared = declared[1:-1].replace(2 * quote, quote)
@@ -258,5 +268,5 @@ def _unquoted(name: str) -> str:
 
 
 def _lower(name: str) -> str:
-    """SQLite ignores the case of ASCII letters only."""
+    """Put only the ASCII letters in lower case, since SQLite ignores the case of no others."""
     return name.encode().lower().decode()

@@ -1,12 +1,18 @@
-"""Brings the rows that some documents have in one SQL table up to date, without touching what refers to them.
+"""Brings the rows that some documents have in one SQL table up to date, without harming rows that refer to them.
 
-A row that stays is updated in place. It is recognised by the id if that is unique. In a table that others refer to, it
-is otherwise recognised as the only row of its document, or by a unique key that the script loads. The remaining rows
-are deleted and inserted again, but never if a foreign key would pass that deletion on.
+Deleting a row and inserting it again could cascade into other tables, so a row that stays is updated in place. That
+requires matching a stored row with a loaded one. They are matched by the document's id if that column is unique.
+Otherwise, in a table that others refer to, they are matched if each is the only row of its document, or by a *key*: the
+columns of a unique key that the script loads. Rows that cannot be matched are *replaced*, which means deleted and
+inserted again. That is refused if a foreign key would pass the deletion on.
 
 A transaction calls `prepare` for its tables from children to parents, `write` from parents to children, and `finish`
-from children to parents. Rows that have gone are deleted last, when those that stay have ceased to refer to them.
-Only rows with a key go first, since others may take their unique values, unless a table of the script refers to them.
+from children to parents. Rows that the script does not load any more are deleted in `finish`, when the rows that stay
+have ceased to refer to them. Rows with a key are the exception, and are deleted in `prepare`, because new rows may need
+their unique values. They too wait for `finish` if a table of the script refers to them.
+
+A *placeholder* is a null or a made-up value that is put into a unique column, so that another row can take the real
+value.
 """
 
 from __future__ import annotations
@@ -24,7 +30,8 @@ from pynori.etl.targets.sql_catalogs import Layout, Reference
 from pynori.etl.targets.sql_faults import Duplicate
 
 Fields = dict[str, Any]
-Group = tuple[list[str], list[Fields]]  # rows whose fields have the same names: the ids of their documents, and they
+# Rows that have the same field names, as two parallel lists: the ids of their documents, and the rows.
+Group = tuple[list[str], list[Fields]]
 Key = tuple[Column, ...]  # what tells the rows of one document apart
 KeptRows = tuple[Key, list[list[Any]]]  # a key, and its values in the rows that a document keeps
 HELD_ROW = "a row that the script has stopped loading stays, until the task has brought its children up to date"
@@ -149,7 +156,10 @@ class TableChange:
                     self._check_stored_key(id, row)
 
     def _check_stored_key(self, id: str, row: Fields) -> None:
-        """If a column changes a key, the row that was dropped may have been this one, and its deletion has cascaded."""
+        """Raise Refused if the table has altered a row's key, for example by rounding, and that may have lost data.
+
+        The stored row then did not match the loaded one and was deleted, and the deletion may have cascaded.
+        """
         if id in self._cascaded and not self._dialect.has_row(self._relation, id, self._key, self._key_values(row)):
             raise Refused(
                 f"{self._relation.quoted} does not store a key as it was loaded, so its row cannot be updated in "
@@ -157,6 +167,7 @@ class TableChange:
             )
 
     def finish(self) -> None:
+        """Delete the rows that have gone, now that the other tables are written, and check the result."""
         if self._trims_last:
             self._trim()
             stored = self._dialect.count_rows(self._relation, list(self._keyed))
@@ -194,7 +205,10 @@ class TableChange:
         self._write_placeholders(self._keyed, self._key)
 
     def release_unique_values(self) -> None:
-        """Give the rows placeholders for their unique values. Their deletions are held, perhaps for a successor."""
+        """Put placeholders into the unique columns of documents whose deletion has to wait.
+
+        The deletion may be waiting for a new document that needs those values.
+        """
         if not self._table.has_unique_id or not self._table.layout.can_update:
             return
         for column in self._columns_to_release():
@@ -202,7 +216,7 @@ class TableChange:
             self._dialect.update(self._relation, self._table.layout, list(self._ids), rows, ())
 
     def release_dropped_rows(self) -> None:
-        """Do the same for the rows with a key that their documents do not have any more."""
+        """Put placeholders into the unique columns of the rows with a key that their documents have dropped."""
         self._plan()
         for id, rows in self._keyed.items():
             kept = [self._key_values(row) for row in rows]
@@ -211,7 +225,10 @@ class TableChange:
                 self._dialect.update_others(self._relation, id, self._key, kept, column, placeholder)
 
     def _columns_to_release(self) -> set[Column]:
-        """Their placeholders outlast the transaction, and any number may have a meaning."""
+        """Return the unique columns that can take a placeholder which is committed.
+
+        These are nullable columns and strings. A made-up number is not used, because any number may have a meaning.
+        """
         attributes = self._table.layout.attributes
         columns = (column for column in self._table.script_columns if column not in self._key)
         usable = [column for column in columns if attributes[column.name].is_nullable or _is_string(column)]
@@ -236,6 +253,7 @@ class TableChange:
             self._dialect.delete_others(self._relation, id, self._key, kept)
 
     def _check_deletions(self) -> None:
+        """Raise Refused if a document has more rows than were loaded, because row-level security kept some."""
         loaded = Counter(id for ids, _ in self._groups for id in ids)
         if any(count > loaded[id] for id, count in self._dialect.count_rows(self._relation, self._ids).items()):
             raise Refused(
@@ -260,7 +278,10 @@ class TableChange:
         return self._plan() if self._updates_in_place() else self._ids
 
     def _plan(self) -> list[str]:
-        """Sort the documents that have stored rows, and return those whose rows are deleted and inserted again."""
+        """Decide for each document with stored rows whether those are deleted, updated or replaced.
+
+        Fill in `_leaving`, `_updated` and `_keyed`, and return the ids of the documents whose rows are replaced.
+        """
         stored = self._dialect.count_rows(self._relation, self._ids)
         self.has_stored_rows = bool(stored)
         if not stored:
@@ -287,7 +308,10 @@ class TableChange:
         return [id for id in others if id not in self._keyed]
 
     def _key_decides(self) -> bool:
-        """Return whether a document's only row is another row once its key differs. Otherwise the key is updated."""
+        """Return whether rows must be matched by the key even if a document has only one row.
+
+        If so, a changed key means a different row. Otherwise the only row is updated, including its key.
+        """
         layout = self._table.layout
         with_id = {column.name for column in (self._relation.id_column, *self._key)}
         is_key_within_document = bool(self._key) and with_id in map(set, layout.keys)
@@ -318,13 +342,15 @@ class TableChange:
         return identities
 
     def _delete_replaced(self, ids: Sequence[str]) -> None:
+        """Delete the rows that will be inserted again. Raise Refused if a foreign key would pass the deletion on."""
         if not ids:
             return
         following = [reference for reference in self._table.references if reference.follows_deletion]
         hidden = [reference for reference in following if reference.hidden_oid]
         if referrer := self._referrer(ids, [reference for reference in following if reference not in hidden]):
             raise self._cascade_refusal(referrer)
-        # A table that cannot be read is watched instead. The refusal rolls the deletion back.
+        # For a referring table that the user cannot read, compare its count of changed rows before and after the
+        # deletion. A refusal rolls the deletion back.
         counts = {reference: self._dialect.catalog.count_changes(reference) for reference in hidden}
         self._dialect.delete(self._relation, ids)
         for reference, count in counts.items():
