@@ -1,8 +1,9 @@
-"""Applies changes of rows to the documents of a workspace. Applying a change again gives the same documents.
+"""Applies changed rows to the documents of a workspace. Applying a change twice gives the same documents.
 
-A root row is a document, and an embedded row an item within its parent. Rows whose parent does not exist, not yet or no
-longer, are kept in a document of `@cdc-orphans` that stands in for it. So the documents depend only on the rows that
-the source has, and not on the order in which they came and went.
+A root row becomes a document, and an embedded row an item within its parent. An embedded row whose parent does not
+exist, not yet or no longer, is kept in a *stand-in*: a document of the collection `@cdc-orphans` that takes the
+parent's place. When the parent arrives, its rows move over. So the documents depend only on which rows the source has,
+and not on the order in which they came and went.
 """
 
 from __future__ import annotations
@@ -18,8 +19,9 @@ from pynori.documents.view import can_be_stored
 from pynori.text.filters import lower
 
 ORPHANS = "@cdc-orphans"
-PLACE = "Cdc-Place"  # in the metadata of such a document: the path of the missing row's table, and its keys
-_SPELLINGS_MAX = 500  # of one key that are tried; enough for two columns
+# The key in a stand-in's metadata that holds the path of the missing row's table, and that row's keys.
+PLACE = "Cdc-Place"
+_SPELLINGS_MAX = 500  # How many spellings of one key are tried. This is enough for two columns.
 
 Fetch = Callable[[MappedTable, Keys], Values | None]  # the row as the source has it now
 

@@ -1,7 +1,8 @@
 """One run of a CDC sink, in a thread of its own: prepare the source, load what is missing, and follow the slot.
 
-A load reads the snapshot that PostgreSQL exports with a slot, and the stream goes on exactly after it. A load that was
-interrupted resumes in a newer snapshot. The stream then repeats changes that those rows have already, which ends in the
+When PostgreSQL creates a replication slot, it exports a snapshot. The load reads that snapshot, and the stream
+continues exactly after it, so no change is lost between the two. A load that was interrupted resumes in a newer
+snapshot. The stream then repeats changes that the loaded rows already contain, which is harmless because it ends in the
 same documents.
 """
 
@@ -35,7 +36,7 @@ from pynori.runtime.reporting import log
 from pynori.sql.addresses import SqlAddress
 from pynori.sql.postgresql import Session
 
-_RELEASE_TRIES, _RELEASE_SECONDS = 25, 0.2  # the run before this one may still have the slot
+_RELEASE_TRIES, _RELEASE_SECONDS = 25, 0.2  # The previous run may still hold the slot.
 _RESET = "Reset the task to load all tables again."
 _NO_PUBLICATION = "42704"  # an SQLSTATE. Before version 18, a slot cannot pass WAL from a time without its publication.
 _INVALID_BYTES = ("22021", "22P05")

@@ -1,4 +1,9 @@
-"""What PostgreSQL's catalog says about tables, and the response of `/admin/cdc-sink/schema`."""
+"""Reads the descriptions of tables from PostgreSQL's catalog, and builds the response of `/admin/cdc-sink/schema`.
+
+A `SourceTable` is a table as a query sees it. Its *members* are the physical tables that hold its rows: the table
+itself, its partitions, and the tables that inherit from it. The queries return JSON arrays, which are decoded directly
+into the structs below, so the order of their fields matters.
+"""
 
 from __future__ import annotations
 
@@ -11,10 +16,11 @@ from pynori.sql.connections import quote_name
 from pynori.sql.postgresql import Session
 from pynori.sql.postgresql_types import ColumnType, column_types
 
-VERSION_MIN = 13  # publishes partitioned tables as a whole
+VERSION_MIN = 13  # The first version that can publish a partitioned table as a whole.
 
 
 def _names(table: str, numbers: str) -> str:
+    """Return SQL that converts an array of column numbers of a table to an array of their names."""
     return (
         f"ARRAY(SELECT attname FROM unnest({numbers}) WITH ORDINALITY k(number, place) "
         f"JOIN pg_attribute ON attrelid = {table} AND attnum = number ORDER BY place)"
@@ -70,7 +76,7 @@ FROM pg_roles WHERE rolname = current_user
 
 
 class SourceChanged(Exception):
-    """The tables are not what they were when the run began."""
+    """The source's tables have changed since the run began. `Capture` catches this and starts over."""
 
 
 class SourceColumn(msgspec.Struct, array_like=True, frozen=True):
@@ -82,7 +88,7 @@ class SourceColumn(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Identity(msgspec.Struct, array_like=True, frozen=True):
-    """A replica identity: what replication sends of the old row."""
+    """A replica identity: the columns of the old row that PostgreSQL sends with an update or a delete."""
 
     clause: str  # as in ALTER TABLE ... REPLICA IDENTITY
     columns: tuple[str, ...] = ()  # none for FULL
@@ -93,6 +99,7 @@ class Identity(msgspec.Struct, array_like=True, frozen=True):
 
     @property
     def has_lost_index(self) -> bool:
+        """Whether the identity was an index that no longer serves as one, so that the clause names none."""
         return self.clause == "USING INDEX"
 
     def covers(self, columns: Iterable[str]) -> bool:
@@ -159,7 +166,7 @@ class SourceTable(msgspec.Struct, array_like=True, frozen=True):
 
     @property
     def published_members(self) -> tuple[Member, ...]:
-        """Those under whose names its changes are sent."""
+        """The members under whose names replication sends changes. Partitions use the name of their table."""
         return self.members[:1] if self.is_partitioned else self.members
 
 
@@ -174,13 +181,13 @@ def read_members(session: Session, oids: Iterable[int]) -> dict[int, Member]:
 
 
 def read_tables(session: Session, names: Iterable[tuple[str, str]]) -> dict[tuple[str, str], SourceTable]:
-    """Those of the tables that exist, by schema and name."""
+    """Look up tables by schema and name, and return those that exist."""
     condition = "(n.nspname, c.relname) IN (SELECT (t->>0)::name, (t->>1)::name FROM json_array_elements($1) t)"
     return {(table.schema, table.name): table for table in _tables(session, condition, list(names))}
 
 
 def why_unusable(session: Session) -> str:
-    """Why changes cannot be captured from this server; "": they can."""
+    """Return why changes cannot be captured from this server, or "" if they can."""
     if session.version < VERSION_MIN:
         return f"a CDC sink needs PostgreSQL {VERSION_MIN} or later, got {session.version}"
     if (level := session.value("SHOW wal_level")) != "logical":
@@ -189,6 +196,7 @@ def why_unusable(session: Session) -> str:
 
 
 def describe_schemas(session: Session, schemas: list[str]) -> dict[str, Any]:
+    """Return the response of `/admin/cdc-sink/schema`, which describes all tables of these schemas."""
     errors = list(filter(None, [why_unusable(session)]))
     condition = "n.nspname IN (SELECT json_array_elements_text($1))"
     tables = _tables(session, condition, schemas) if session.version >= VERSION_MIN else []
@@ -223,7 +231,7 @@ def _members(session: Session, oids: Iterable[int]) -> dict[int, list[Member]]:
 
 
 def _foreign_keys(table: SourceTable, by_oid: dict[int, list[Any]]) -> list[Any]:
-    """Its own, then those that only its partitions or inheriting tables declare."""
+    """Return a table's foreign keys, followed by those that only its partitions or inheriting tables declare."""
     names = {column.name for column in table.columns}
     keys = list(by_oid.get(table.oid, ()))
     for member in table.members[1:]:

@@ -1,4 +1,7 @@
-"""The definition of a CDC sink as RavenDB's clients send it, and the checks that need no source."""
+"""Parses the definition of a CDC sink, as RavenDB's clients send it.
+
+Only the checks that need no connection are made here. `mapping.py` checks the definition against the source's tables.
+"""
 
 from __future__ import annotations
 
@@ -11,30 +14,40 @@ import msgspec
 from pynori.errors import InvalidArgument
 from pynori.text.filters import lower
 
-TABLES_MAX = 1_000  # with the embedded ones; the definition travels in the database record
+TABLES_MAX = 1_000  # Including embedded tables. It is limited because the database record holds the definition.
 DEPTH_MAX = 16
 _POSTGRES_NAME = re.compile(r"[a-z0-9_]{1,63}")
 
 
 class Column(msgspec.Struct, rename="pascal", frozen=True):
+    """Maps the source's column `column` to the property or attachment `name`."""
+
     column: str
     name: str
     type: Literal["Default", "Json", "Attachment"] = "Default"
 
 
 class Link(msgspec.Struct, rename="pascal", frozen=True):
+    """A property that holds the id of a document in another collection, built from the values of `join_columns`."""
+
     property_name: str
     join_columns: tuple[str, ...]
     linked_collection_name: str
 
 
 class OnDelete(msgspec.Struct, rename="pascal", frozen=True):
+    """What happens when a row is deleted: a script to run, and whether its document or item is kept."""
+
     patch: str = ""
     ignore_deletes: bool = False
 
 
 class Table(msgspec.Struct, rename="pascal", frozen=True):
-    """A root table has a collection; an embedded one has a property and join columns."""
+    """The mapping of one source table.
+
+    A root table has a `collection_name`, and its rows become documents. An embedded table has a `property_name` and
+    `join_columns`, and its rows go into that property of their parent.
+    """
 
     source_table_name: str
     source_table_schema: str = ""
@@ -77,7 +90,7 @@ class Sink(msgspec.Struct, rename="pascal", frozen=True):
 
 
 def parse_sink(given: Mapping[str, Any]) -> Sink:
-    """Raises: InvalidArgument."""
+    """Validate the JSON definition of a CDC sink, and return it parsed. Raises: InvalidArgument."""
     try:
         sink = msgspec.convert(_without_nulls(given, 0), Sink, strict=False)
     except msgspec.ValidationError as error:
@@ -98,7 +111,7 @@ def parse_sink(given: Mapping[str, Any]) -> Sink:
 
 
 def _without_nulls(value: Any, depth: int) -> Any:
-    """Clients send null for what is not given."""
+    """Remove null properties at any depth, so that defaults apply. Clients send null for an omitted field."""
     if depth > 2 * DEPTH_MAX + 6:
         raise InvalidArgument(f"tables must be embedded at most {DEPTH_MAX} levels deep")
     if isinstance(value, Mapping):

@@ -1,6 +1,7 @@
-"""Finds rows that have the same place, in tables whose mapped key no unique index guards.
+"""Finds rows that have the same key, in tables where no unique index enforces the key that the mapping uses.
 
-A document shows only one of them. That is a warning and not a failure, so that the other rows go on arriving.
+Such rows map to the same document or item, so only one of them shows. This causes a warning and not a failure, so that
+the other rows keep arriving.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ _SEARCH_MS_MAX = 5_000  # the stream waits meanwhile
 
 
 class Duplicates:
-    """Knows one example for each table. It belongs to the task's thread."""
+    """Keeps at most one example of a duplicate key for each table. Only the task's thread may use it."""
 
     def __init__(self, session: Session, writer: Writer, roots: Sequence[MappedTable]) -> None:
         self._session = session
@@ -33,7 +34,10 @@ class Duplicates:
             self._search(table, None)
 
     def search_changed(self) -> None:
-        """Look where a new row has met another, and whether a deletion has put an example right."""
+        """Search only where recent changes may have made a difference.
+
+        That is where an inserted row has met an existing one, and where a deletion may have removed the known example.
+        """
         writer = self._writer
         for table in self._tables:
             if table in self._examples and table in writer.reduced_tables:
@@ -53,7 +57,7 @@ class Duplicates:
         )
 
     def _search(self, table: MappedTable, keys: list[Key] | None) -> None:
-        """Note an example among the rows of some documents, or among all rows."""
+        """Search the rows of the documents with these keys, or all rows if `keys` is None, and record an example."""
         session, columns = self._session, table.place_columns
         names = sql_names(columns)
         conditions = [f"{sql_names([column])} IS NOT NULL" for column in columns]

@@ -1,8 +1,13 @@
-"""Notices what changes the rows of a table without a message in the stream, by comparing the catalog with the state.
+"""Detects changes to a table's rows that the replication stream does not report.
 
-These are migrations that rewrite or rename values, partitions that come and go with their rows, and times at which the
-table was not published. PostgreSQL gives a catalog row a new `xmin` whenever it changes, so even a change that has been
-reverted leaves a trace. In doubt a table counts as changed: a needless load costs only time.
+They are caused by migrations that rewrite or rename values, by partitions that are attached or detached with their
+rows, and by periods in which the table was not published. An `Observation` is what the catalog says about a table now.
+A `Fingerprint` is a digest of an observation, which the state stores so that later observations can be compared with
+it.
+
+PostgreSQL gives a catalog row a new `xmin` whenever it changes, so even a change that has been reverted leaves a trace.
+That `xmin` is called the row's *version* here. In doubt a table counts as changed, since a needless load costs only
+time.
 """
 
 from __future__ import annotations
@@ -61,9 +66,10 @@ class Fingerprint(msgspec.Struct, rename="pascal", frozen=True):
 
 
 class _Storage(msgspec.Struct, array_like=True, frozen=True):
-    """Of a table, a partition or an inheriting table."""
+    """The catalog's facts about one physical table, which may be a partition or an inheriting table."""
 
-    file: int  # equal to its oid until it is rewritten or truncated; 0: it is partitioned
+    # The relfilenode. It equals the oid until the table is rewritten or truncated, and is 0 if it is partitioned.
+    file: int
     links: tuple[str, ...]  # the versions of its rows in pg_inherits
     columns: dict[str, str]  # the versions of its rows in pg_attribute
     expressions: dict[str, int]  # by generated column
@@ -87,6 +93,11 @@ class Observation:
     may_be_unlogged: bool  # for a while: only a publication that names the table prevents it
 
     def fingerprint(self) -> Fingerprint:
+        """Return the digests to store.
+
+        The highest oids of enum labels and partitions are included. A later comparison can then tell new labels and
+        partitions, which may be harmless, from changes to the known ones.
+        """
         last_label, last_partition = max(self.labels, default=0), max(self.partitions, default=0)
         labels = last_label, self._labels_digest(last_label)
         partitions = last_partition, self._partitions_digest(last_partition)
@@ -168,6 +179,7 @@ def _read_type_parts(session: Session, oids: Iterable[int]) -> dict[int, _TypePa
 
 
 def _may_have_unseen_rows(session: Session, oid: int, partition: _Storage) -> bool:
+    """Return whether a new partition may hold rows that the stream has never delivered."""
     if partition.file not in (0, oid):
         return True
     return not partition.is_created_in_place and session.value(_HAS_ROWS, str(oid)) == "t"

@@ -1,8 +1,10 @@
-"""Tells whether the source's WAL is still the one that a task has read, after a restore, a promotion or a replacement.
+"""Checks that the source's write-ahead log (WAL) is still the one that a task has read.
 
-A server that is put back from a disk image keeps its identifier, its timeline and its slots, and its WAL may since have
-passed the task's position. So the state also names the last transaction that was applied. What the slot has before the
-position is decoded again, and must end with that transaction.
+It may not be after the source was restored, promoted or replaced. `why_other_wal` compares the server's identifier, its
+timeline and the end of its WAL. That is not enough for a server that was put back from a disk image: it keeps its
+identifier, timeline and slots, and its WAL may since have grown past the task's position. So the state also names the
+last transaction that was applied. `why_other_changes` decodes the slot's contents up to the task's position again, and
+checks that they end with that transaction.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ WHERE get_byte(head, 0) = ascii('B') AND next_kind <> ascii('B') ORDER BY place 
 
 
 class History(msgspec.Struct, rename="pascal"):
-    """Where the positions of a state hold."""
+    """Identifies the server and the WAL to which the positions in a task's state refer."""
 
     system_id: str
     timeline: int  # 0: unknown, since a standby may change it at any time
@@ -93,7 +95,7 @@ def why_other_changes(session: Session, names: Names, slot: Slot, history: Histo
 
 
 def _end_of_timeline(replication: Session, server: Server, timeline: int) -> int:
-    """Where the server's history has left a timeline; 0: it does not descend from it."""
+    """Return the LSN at which the server branched off a timeline, or 0 if it does not descend from that timeline."""
     if server.timeline < timeline:
         return 0
     ((_, content),) = replication.query(f"TIMELINE_HISTORY {server.timeline}")

@@ -1,4 +1,8 @@
-"""The documents that a CDC sink reads. `server/tasks/etl/cdc_shards.py` has the subclass for a sharded database."""
+"""Gives a CDC sink read access to the documents that the database already holds.
+
+The sink reads through this class so that it also works on a sharded database, for which
+`server/tasks/etl/cdc_shards.py` has a subclass.
+"""
 
 from __future__ import annotations
 
@@ -32,12 +36,13 @@ class ConflictVersion(NamedTuple):
 class Holdings:
     """The documents of one instance. Its methods block, and raise PynoriError."""
 
-    # Whether a failover can lose a part of the last commit and keep the rest. In one group it loses all or nothing.
+    # Whether a failover can lose a part of the last commit and keep the rest. That is possible only with several
+    # shards. An unsharded database loses all of a commit or nothing.
     can_lose_parts = False
 
     def __init__(self, database: Database) -> None:
         self.database = database
-        self.interrupt = Interrupt()  # ends the run that uses them
+        self.interrupt = Interrupt()  # Set to stop the run that uses this object.
 
     def get(self, id: str) -> StoredDocument | ForeignDocument | None:
         """Return a document. Raises DocumentConflict."""
@@ -73,11 +78,11 @@ class Holdings:
             return sum(1 for _ in snapshot.by_prefix(prefix, count=count_max))
 
     def mark(self) -> Mark:
-        """Return the present point."""
+        """Return a mark for the present, by which documents that are written later can be told from earlier ones."""
         return self.database.id, self.database.last_etag
 
     def knows(self, mark: Mark) -> bool:
-        """Return whether a mark holds here. Etags hold on one instance only."""
+        """Return whether a mark can be used here. Its etag is meaningful only on the instance that made it."""
         return mark[0] == self.database.id
 
     def pages(self, prefix: str, until: Mark | None) -> Iterator[Page]:

@@ -1,4 +1,8 @@
-"""Reads rows from the tables themselves: the initial load, and single documents that may be out of date."""
+"""Reads rows from the source's tables with queries, as opposed to receiving their changes from the stream.
+
+This serves the initial load, a *reload* of a collection whose documents have become stale, and a *refresh*, which reads
+single documents again with all their rows. Rows are read in *pieces*: batches that are held as a list of columns.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +49,8 @@ class Loader:
     def __init__(self, session: Session, writer: Writer, roots: Sequence[MappedTable], sparing: Sparing) -> None:
         self._session, self._writer, self._roots = session, writer, roots
         self._sparing = sparing
-        # RavenDB's name for the state of a table, unless the table is mapped twice.
+        # The name under which the state records each table. As in RavenDB it is `schema.table`, but a table that is
+        # mapped twice also gets its path.
         tables = [table for root in roots for table in root.walk()]
         titles = [table.source.title for table in tables]
         self.names = {
@@ -230,7 +235,8 @@ class Loader:
         if progress.last_key_values is not None:
             last = ", ".join(map(self._session.literal, progress.last_key_values))
             condition = f"({sql_names(table.place_columns)}) {'>' if table.is_unique else '>='} ({last})"
-        is_plain = plain.is_plain(table) and not writer.holdings.can_lose_parts  # only `write` knows a commit's keys
+        # If a part of a commit can be lost, the state must list the commit's keys, which only `Writer.write` does.
+        is_plain = plain.is_plain(table) and not writer.holdings.can_lose_parts
         # The commit under way, its piece, and the key that `progress` had before that piece.
         running: tuple[Future[int], Piece, list[str] | None] | None = None
         for piece in self._read(table, condition, _PLAIN_BATCH_COUNT if is_plain else 1):

@@ -1,7 +1,11 @@
-"""A table of a definition, bound to its source: which properties a row has, and where in which document it belongs.
+"""Binds each table of a definition to its source table, and works out what a row becomes and where it belongs.
 
-The place of a row is its `Keys`: the primary key of the root row, of each embedded row on the way, and its own. A key
-consists of strings, which are made from the JSON of its values. So a stored item gives the same key as its row.
+The *place* of a row says where in which document it belongs. It is a `Keys` tuple: the primary key of the root row,
+then that of each embedded row on the way down, and finally the row's own. For example, line 7 of order 1 has the place
+`(("1",), ("7",))`. A *level* is an index into that tuple.
+
+Each part of a key is a string that is derived from the JSON of the value. So the key of a stored item, which has only
+that JSON, equals the key of its row.
 """
 
 from __future__ import annotations
@@ -39,7 +43,7 @@ class RowFailed(Exception):
 
 @dataclass(slots=True)
 class Change:
-    """A row as it is now, or one that is gone."""
+    """One inserted, updated or deleted row, which `Assembly` applies to the documents."""
 
     table: MappedTable
     values: Values  # may lack columns

@@ -1,4 +1,9 @@
-"""The messages of PostgreSQL's logical replication: the streaming protocol, and version 1 of `pgoutput` within it."""
+"""Parses the messages of PostgreSQL's logical replication, and builds the status message that a client sends.
+
+The outer layer is the streaming replication protocol. Each of its data messages holds one message of the `pgoutput`
+plugin, version 1, which starts at the offset KIND. The offsets in this file follow the chapter "Logical Replication
+Message Formats" of PostgreSQL's manual. An LSN is a position in the write-ahead log.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +27,7 @@ _STATUS = struct.Struct(">cQQQQ?")
 
 
 class Row(NamedTuple):
-    """Values lack the large columns that an update has left alone."""
+    """The old and new values of a changed row. Large (TOASTed) columns that an update has left alone may be absent."""
 
     old: Values | None  # the replica identity; the other columns are NULL. None: an insert, or an unchanged identity
     new: Values | None
@@ -37,27 +42,29 @@ class Relation(NamedTuple):
 
 
 def start(session: Session, names: Names, lsn: int) -> None:
+    """Ask the server to stream the slot's changes from an LSN on."""
     publication = quote_name("postgresql", names.publication).replace("'", "''")
     options = f"(proto_version '1', publication_names '{publication}')"
     session.query(f'START_REPLICATION SLOT "{names.slot}" LOGICAL {format_lsn(lsn)} {options}')
 
 
 def status(received_lsn: int, confirmed_lsn: int, *, wants_reply: bool = False) -> bytes:
+    """Build the message that tells the server how far changes were received, and how far the slot may advance."""
     return _STATUS.pack(b"r", received_lsn, confirmed_lsn, confirmed_lsn, 0, wants_reply)
 
 
 def keepalive(message: bytes) -> tuple[int, bool]:
-    """The position before which everything was sent, and whether the server wants a status."""
+    """Parse a keepalive. Return the LSN before which everything was sent, and whether the server wants a status."""
     return _LONG(message, 1)[0], bool(message[17])
 
 
 def begin(message: bytes) -> tuple[int, float]:
-    """The position of the transaction's commit, and its time in seconds since 1970."""
+    """Parse a BEGIN. Return the LSN of the transaction's commit, and the commit's time in seconds since 1970."""
     return _LONG(message, KIND + 1)[0], _LONG(message, KIND + 9)[0] / 1e6 + _EPOCH_SECONDS
 
 
 def transaction_id(message: bytes) -> int:
-    """Of a BEGIN: its lower 32 bits."""
+    """Return the transaction id in a BEGIN, which has only its lower 32 bits."""
     id: int = _NUMBER(message, KIND + 17)[0]
     return id
 
@@ -68,7 +75,7 @@ def transaction_mark(message: bytes) -> str:
 
 
 def commit(message: bytes) -> int:
-    """The position after the transaction."""
+    """Parse a COMMIT, and return the LSN at which the transaction ends."""
     lsn: int = _LONG(message, KIND + 10)[0]
     return lsn
 
@@ -79,6 +86,7 @@ def table_oid(message: bytes) -> int:
 
 
 def relation(message: bytes) -> Relation:
+    """Parse a RELATION message, which describes a table's columns before rows of that table are sent."""
     offset = message.index(0, message.index(0, KIND + 5) + 1) + 2  # after schema, name and identity
     (count,), offset = _COUNT(message, offset), offset + 2
     described = Relation(table_oid(message), [], set())
@@ -93,11 +101,12 @@ def relation(message: bytes) -> Relation:
 
 
 def truncated(message: bytes) -> set[int]:
+    """Return the oids of the tables in a TRUNCATE message."""
     return set(struct.unpack_from(f">{_NUMBER(message, KIND + 1)[0]}I", message, KIND + 6))
 
 
 def row(message: bytes, columns: Sequence[str]) -> Row:
-    """Of an insert, an update or a delete."""
+    """Parse an INSERT, UPDATE or DELETE. `columns` are the names from the table's last RELATION message."""
     first, offset = _values(message, KIND + 6, columns)
     if message[KIND + 5] == _NEW:
         return Row(None, first)
@@ -110,6 +119,7 @@ def row(message: bytes, columns: Sequence[str]) -> Row:
 
 
 def _values(message: bytes, offset: int, columns: Sequence[str]) -> tuple[Values, int]:
+    """Parse one tuple, and return its values and the offset after it. Unchanged TOASTed columns are left out."""
     values: Values = {}
     offset += 2
     for name in columns:

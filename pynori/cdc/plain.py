@@ -1,7 +1,8 @@
-"""The fast path of a load: it converts rows column by column, and gives the same documents as `assembly.py`.
+"""The fast path of a load, which gives the same documents as the general path in `assembly.py`.
 
-It takes documents that do not exist yet, and new items of their arrays. A result of None means that some row is
-unusual, and leaves the whole piece to the general path.
+It converts a whole piece of rows column by column, and builds their JSON as strings. It handles only two cases: root
+rows whose documents do not exist yet, and new items for the arrays of such documents. A function returns None if any
+row is unusual, and the caller then passes the whole piece to the general path.
 """
 
 from __future__ import annotations
@@ -21,13 +22,17 @@ from pynori.sql.postgresql import Cells
 from pynori.sql.postgresql_types import json_column
 from pynori.text.filters import lower
 
-Piece = list[Cells]  # rows, by column
-Items = dict[str, list[bytes]]  # by the id of their document
+Piece = list[Cells]  # A batch of rows, held as one list of values for each column.
+Items = dict[str, list[bytes]]  # The JSON of new items, by the id of their document.
 _decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
 def is_plain(table: MappedTable) -> bool:
-    """A root table, or an array of one whose rows cannot have the same key."""
+    """Return whether the fast path can load a table.
+
+    It must be a root table, or an array directly below one that has distinct keys and no embedded tables of its own. It
+    must also need no script, attachments or casts.
+    """
     definition = table.definition
     has_distinct_keys = table.is_unique and (table.is_caseless or definition.case_sensitive_keys)
     is_array = table.parent is table.root and definition.type == "Array" and has_distinct_keys and not table.children
@@ -36,6 +41,7 @@ def is_plain(table: MappedTable) -> bool:
 
 
 def new_documents(root: MappedTable, piece: Piece) -> Batch | None:
+    """Return a batch that creates a document for each root row, or None. The batch fails if a document exists."""
     cells = dict(zip(root.read_columns, piece, strict=True))
     ids = _ids(root, root.collection, root.places[0], cells)
     if None in ids or (not root.is_caseless and any(id and id[-1] in "/|" for id in ids)):
@@ -51,6 +57,7 @@ def new_documents(root: MappedTable, piece: Piece) -> Batch | None:
 
 
 def new_items(table: MappedTable, piece: Piece) -> Items | None:
+    """Convert embedded rows to the JSON of their items, grouped by document, or return None."""
     cells = dict(zip(table.read_columns, piece, strict=True))
     if any(None in cells[column] for column in table.place_columns):
         return None
@@ -65,7 +72,7 @@ def new_items(table: MappedTable, piece: Piece) -> Items | None:
 
 
 def with_items(database: Database, table: MappedTable, items: Items) -> Batch | None:
-    """The documents with these items at the end of their arrays."""
+    """Return a batch that appends the items to the arrays of their stored documents, or None."""
     with suppress(EngineError, msgspec.DecodeError, RecursionError), closing(database.wide_snapshot()) as snapshot:
         batch, size_bytes = Batch(), 0
         for id, new in items.items():
@@ -92,7 +99,11 @@ def _has_any(table: MappedTable, keys: list[Key], items: list[Body]) -> bool:
 
 
 def _objects(table: MappedTable, cells: dict[str, Cells], rest: Body) -> list[bytes]:
-    """The JSON of each row. One string has them all, with NUL between, which PostgreSQL's lack. Raises: RowFailed."""
+    """Return the JSON object of each row, with the properties of `rest` added to each. Raises: RowFailed.
+
+    For speed, all objects are joined into one string and then split at NUL characters, which PostgreSQL's values never
+    contain.
+    """
     members = {name: json_column(to_json, cells[column]) for column, name, to_json in table.properties}
     for link in table.definition.linked_tables:
         linked = _ids(table, link.linked_collection_name, link.join_columns, cells)

@@ -1,4 +1,8 @@
-"""The test of a mapping, `/admin/cdc-sink/test`: the documents that some rows would become. Nothing is written."""
+"""Tests a CDC sink against its source, without writing anything.
+
+`preview` serves `/admin/cdc-sink/test`, which shows the documents that some rows would become. `check_source` serves
+`/admin/cdc-sink/dry-run`, which shows the statements that the task would run on the source.
+"""
 
 from __future__ import annotations
 
@@ -23,6 +27,8 @@ SIZE_BYTES_MAX = 16 * 1024 * 1024
 
 
 class Selection(msgspec.Struct, rename="pascal"):
+    """The fields of a test request that choose the table, its rows, and the operation to simulate."""
+
     source_table_name: str | None = None
     source_table_schema: str | None = None
     row_selector: Literal["First", "ByPrimaryKey"] | None = None
@@ -32,7 +38,7 @@ class Selection(msgspec.Struct, rename="pascal"):
 
 
 def preview(session: Session, holdings: Holdings, sink: Sink, selection: Selection) -> dict[str, Any]:
-    """Blocks. Raises: PynoriError."""
+    """Read the selected rows, and return the documents that they would become. Blocks. Raises: PynoriError."""
     source = selection.source_table_schema or "public", selection.source_table_name or ""
     definition = next((each for each in sink.tables if each.source == source), None)
     if definition is None:

@@ -1,7 +1,9 @@
-"""Which publications have a table, and whether PostgreSQL lets the application update it under them.
+"""Reads which publications include a table, and predicts whether PostgreSQL lets the application update it.
 
-PostgreSQL accepts any combination of publications and replica identity, and then refuses each UPDATE and DELETE of the
-table if they do not fit. `refusals` has its rules, so that they can be checked without a lock or a privilege.
+A *publication* is PostgreSQL's named set of tables whose changes are replicated. A table's *replica identity* is the
+set of columns by which an updated or deleted row is identified. PostgreSQL accepts any combination of the two, and then
+refuses every UPDATE and DELETE on the table if they do not fit together. `refusals` reproduces its rules, so that a
+combination can be checked in advance, without a lock or a privilege.
 """
 
 from __future__ import annotations
@@ -13,7 +15,7 @@ import msgspec
 from pynori.cdc.catalog import Identity, Member, json_text
 from pynori.sql.postgresql import Session
 
-MARK = "Created by a Pynori CDC sink, and dropped with it"  # the comment of such a publication
+MARK = "Created by a Pynori CDC sink, and dropped with it"  # The comment that marks a task's own publication.
 GENERATED_COLUMNS_VERSION = 18  # can publish stored generated columns, and demands it of those in a replica identity
 _COLUMN_LISTS_VERSION = 15  # also brought row filters, and publications of schemas
 
@@ -62,7 +64,10 @@ class Publication(msgspec.Struct, array_like=True, frozen=True):
 
 
 class Listing(msgspec.Struct, array_like=True, frozen=True):
-    """How one publication has one table: by its name, by that of an ancestor, by a schema, or as one of all tables."""
+    """Describes how one publication includes one table.
+
+    It may name the table itself, an ancestor of it or its schema, or it may be a publication of all tables.
+    """
 
     publication: str
     version: str = ""  # differs after the publication is altered or replaced

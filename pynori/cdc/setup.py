@@ -55,6 +55,8 @@ class WritesRefused(OperationFailed):
 
 @dataclass(slots=True)
 class Step:
+    """One statement to run on the source, with the `alteration` to record so that it can be undone."""
+
     statement: str
     roots: set[MappedTable] = field(default_factory=set)  # whose changes are not captured without it
     members: Sequence[Member] = ()  # the tables that have to stay writable
@@ -95,9 +97,10 @@ def identity_statement(member: Member, identity: Identity) -> str:
 
 
 def _try_writes(session: Session, member: Member) -> None:
-    """EXPLAIN makes PostgreSQL check the replica identity, but touches no row and fires no trigger.
+    """Check that PostgreSQL still accepts an UPDATE and a DELETE on a table. Raises: StatementFailed.
 
-    The rollback releases its locks, of which thousands of partitions would take too many.
+    EXPLAIN makes PostgreSQL check the replica identity, but touches no row and fires no trigger. The rollback releases
+    the locks at once, since those of thousands of partitions would be too many.
     """
     if not member.is_partitioned and (column := session.value(_WRITABLE_COLUMN, str(member.oid))):
         session.query(
@@ -107,6 +110,8 @@ def _try_writes(session: Session, member: Member) -> None:
 
 
 class _Planner:
+    """Compares the source's publication and replica identities with what the mapped tables need."""
+
     def __init__(self, session: Session, roots: Sequence[MappedTable], publication: str) -> None:
         self._version, self._roots, self._name = session.version, roots, publication
         self._sql_name = quote_name("postgresql", publication)
@@ -122,7 +127,11 @@ class _Planner:
         self._may_send_generated = is_own and self._version >= GENERATED_COLUMNS_VERSION
 
     def plan(self) -> Setup:
-        """Identities come before tables, since PostgreSQL refuses to update a published table that has none."""
+        """Return the steps in the order in which they must run.
+
+        Replica identities are set before tables are added, since PostgreSQL refuses to update a published table that
+        has none.
+        """
         if self._publication is not None and not self._publication.is_complete:
             raise OperationFailed(f"the publication {self._sql_name} must publish insert, update, delete and truncate")
         additions = self._additions()
@@ -138,6 +147,7 @@ class _Planner:
         return Setup(steps, creates_publication=self._publication is None)
 
     def _additions(self) -> list[Step]:
+        """Return the steps that add the missing tables to the publication. Raises: OperationFailed."""
         steps = []
         for member, tables in self._users.items():
             naming = [table for table in tables if member in table.source.published_members]
@@ -161,7 +171,10 @@ class _Planner:
         return steps
 
     def _identity_step(self, member: Member) -> Step | None:
-        """FULL comes first: unlike an index, it cannot be dropped, and no other subscriber misses a column in it."""
+        """Return the step that gives a table a replica identity with all its key columns, or None if it has one.
+
+        FULL is preferred to an index, because it cannot be dropped, and no other subscriber can miss a column in it.
+        """
         tables = self._users[member]
         needed = list(dict.fromkeys(column for table in tables for column in table.place_columns))
         current = member.identity
@@ -184,7 +197,10 @@ class _Planner:
         )
 
     def _check_identity(self, member: Member, needed: Sequence[str]) -> None:
-        """Another publication's refusal concerns the task only if the identity is there for the task's sake."""
+        """Raise OperationFailed if PostgreSQL refuses updates under the table's present replica identity.
+
+        A refusal that is due to another publication counts only if the identity is there for this task's sake.
+        """
         reasons = self._refusals(member, member.identity)
         is_for_task = not member.default_identity.covers(needed)
         reason = reasons.get(self._name) or (next(iter(reasons.values()), "") if is_for_task else "")
@@ -196,7 +212,7 @@ class _Planner:
             )
 
     def _refusals(self, member: Member, identity: Identity) -> Mapping[str, str]:
-        """As they would be once the task's publication has the table."""
+        """Return the result of `refusals` as it would be once the task's publication includes the table."""
         listings = dict(self._listings[member.oid])
         sends_generated = self._may_send_generated or bool(self._publication and self._publication.sends_generated)
         own = listings.get(self._name, Listing(self._name))

@@ -1,4 +1,8 @@
-"""The replication slot of a task, and positions in the WAL."""
+"""Creates, inspects and drops the logical replication slot of a task.
+
+A slot makes PostgreSQL keep its write-ahead log (WAL) until the task confirms that it has applied the changes. A
+position in the WAL is an LSN, which is an integer here, and which PostgreSQL prints as in `16/B374D848`.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,9 @@ from typing import Any
 
 from pynori.sql.postgresql import Session
 
-OWNER = "Owner"  # a field of a definition: the group id of the database for which the names of `Postgres` hold
+# The field of a task's definition that holds the group id of the database which chose the slot and publication names in
+# its `Postgres` field. Those names are valid only for that database.
+OWNER = "Owner"
 _FAILOVER_VERSION = 17  # its standbys can keep copies of logical slots
 _SLOT = """
 SELECT confirmed_flush_lsn, active_pid, wal_status = 'lost', plugin = 'pgoutput' AND database = current_database(),
@@ -35,7 +41,11 @@ class Slot:
 
 
 def names_of(task: Mapping[str, Any], group_id: str, task_id: int) -> Names:
-    """A copy of the definition in another database, as after a restore, gets names of its own."""
+    """Return the names of a task's slot and publication.
+
+    If the definition was copied from another database, for example by a restore, the names in it are ignored and new
+    ones are derived. The copy thus cannot consume the original's slot.
+    """
     given = task.get("Postgres") or {}
     is_own = task.get(OWNER) == group_id
     made = hashlib.blake2b(f"{group_id} {task_id}".encode(), digest_size=8).hexdigest()
@@ -60,9 +70,10 @@ def read_slot(session: Session, name: str) -> Slot | None:
 
 
 def create_slot(replication: Session, reader: Session, name: str, *, temporary: bool = False) -> int:
-    """Returns the position of the new slot, and begins a transaction of `reader` that sees exactly what precedes it.
+    """Create a slot and return its LSN. This waits for the source's open transactions to end.
 
-    It waits for the source's open transactions.
+    It also begins a transaction on `reader` that sees exactly the changes before that LSN. A `temporary` slot is needed
+    only for that snapshot, and is dropped again at once.
     """
     command = f'CREATE_REPLICATION_SLOT "{name}" {"TEMPORARY " * temporary}LOGICAL pgoutput EXPORT_SNAPSHOT'
     if not temporary and has_failover_slots(reader):

@@ -1,4 +1,8 @@
-"""The state document of a task. It is written in the same transaction as the documents that it accounts for."""
+"""The state document of a CDC sink, which records how far the load and the stream have come.
+
+It is written in the same transaction as the documents that it accounts for, so the two always agree. FORMAT.md
+describes its fields.
+"""
 
 from __future__ import annotations
 
@@ -12,11 +16,12 @@ from pynori.errors import DocumentConflict, OperationFailed
 
 STATES = "@cdc-states"
 VERSION = 1
-MINOR_VERSION = 1  # its fields are optional: an earlier release reads the state, and writes it without them
+# A minor version adds only optional fields. An earlier release can read the state, and writes it without them.
+MINOR_VERSION = 1
 
 
 class TableState(msgspec.Struct, rename="pascal"):
-    """The initial load of one table."""
+    """The progress of one table's load. An interrupted load resumes after `last_key_values`."""
 
     initial_load_completed: bool = False
     last_key_values: list[str] | None = None
@@ -24,14 +29,15 @@ class TableState(msgspec.Struct, rename="pascal"):
 
 
 class CollectionState(msgspec.Struct, rename="pascal"):
-    """A root table with all that is embedded in it."""
+    """The state of one root table, together with all tables that are embedded in it."""
 
     digest: str  # of the mapping with which it was loaded; "": it has to be loaded again
     since_lsn: str = "0/0"  # its load has seen all transactions that were committed before
     is_reload: bool = False  # documents of rows that are gone have yet to be deleted
     sweep: tuple[str, int] | None = None  # the `Mark` from before the reload
     fingerprints: list[Fingerprint] | msgspec.UnsetType = msgspec.UNSET  # of its tables, parents first
-    staleness: tuple[int, str] | msgspec.UnsetType = msgspec.UNSET  # the task's count of discards then, and the reason
+    # A warning that the collection may be stale: `Sparing.discards` at the time of the warning, and its reason.
+    staleness: tuple[int, str] | msgspec.UnsetType = msgspec.UNSET
 
 
 class State(msgspec.Struct, rename="pascal"):
@@ -42,7 +48,8 @@ class State(msgspec.Struct, rename="pascal"):
     slot_lsn: str | msgspec.UnsetType = msgspec.UNSET  # where the slot began, if the task has created it
     generation: int = 0
     last_lsn: str = "0/0"  # all transactions that end here or before are applied
-    partial: tuple[str, int] = ("0/0", 0)  # the commit of a later one, and how many of its changes are applied
+    # For a transaction after `last_lsn` that is partly applied: its commit LSN, and how many of its changes are done.
+    partial: tuple[str, int] = ("0/0", 0)
     tables: dict[str, TableState] = {}
     collections: dict[str, CollectionState] = {}
     refreshing: list[tuple[str, tuple[str, ...]]] = []  # collection and key of documents to read from the source again
@@ -59,9 +66,10 @@ def state_id(name: str) -> str:
 
 
 def read_state(holdings: Holdings, name: str) -> tuple[State | None, str | None]:
-    """With the change vector that the next write expects. Of a conflict it takes the version that has come furthest.
+    """Return a task's stored state, or None, and the change vector that the next write must expect.
 
-    Raises: OperationFailed.
+    If the document is in conflict, return the version that has come furthest, and None as the change vector. Raises:
+    OperationFailed.
     """
     id = state_id(name)
     try:

@@ -1,4 +1,8 @@
-"""Finds the rows that documents hold, for the work that gets no list of rows: TRUNCATE, a reload, and conflicts."""
+"""Works out from the stored documents which rows of the source they hold.
+
+This is needed wherever the source supplies no list of the affected rows: for TRUNCATE, for deleting the documents that
+a reload has not written, and for documents in conflict.
+"""
 
 from __future__ import annotations
 

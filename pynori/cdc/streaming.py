@@ -1,7 +1,8 @@
 """Follows a replication slot: collects the changes of whole transactions, commits them, and confirms them.
 
-The slot is confirmed only up to a position whose state document every member of the database has. So whichever member
-takes over finds all that it lacks still in the slot, and a slot that is ahead of the state is proof of a gap.
+To *confirm* a position tells PostgreSQL that the slot need not keep the changes before it. A position is confirmed only
+when the state document that records it has reached every member of the database. So whichever member takes over finds
+all that it lacks still in the slot, and a slot that is ahead of the state proves that changes are missing.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Takes back what a task has changed in its source: when the task is removed, and when a change has become harmful.
+"""Reverts what a task has changed in its source: when the task is removed, and when a change has become harmful.
 
-An `Alteration` is stored before its statement runs, so it may never have happened. An identity is restored only while
-the table still has the one that the task has set.
+A change is harmful if it now makes PostgreSQL refuse the application's updates, for example after a migration. Each
+change is described by an `Alteration`. That is stored before its statement runs, so the change may never have happened.
+A replica identity is therefore restored only while the table still has the one that the task has set.
 """
 
 from __future__ import annotations
@@ -23,14 +24,17 @@ _INSUFFICIENT_PRIVILEGE = "42501"
 
 
 class Bequest(NamedTuple):
-    """An alteration that stays, because the task of another publication needs it. That task has to undo it."""
+    """An alteration that cannot be undone yet, because the task that uses `publication` needs it.
+
+    That task inherits the alteration, and has to undo it later.
+    """
 
     publication: str
     alteration: Alteration
 
 
 def merged(earlier: Iterable[Alteration], later: Iterable[Alteration]) -> list[Alteration]:
-    """Return one alteration for each table, which leads back to the state before the first."""
+    """Combine two lists of alterations into one for each table, whose undoing restores the state before both."""
     by_oid = {alteration.oid: alteration for alteration in earlier}
     for new in later:
         old = by_oid.get(new.oid, new)
@@ -109,7 +113,7 @@ def undo_all(
 
 
 def _added_oids(publication: Publication | None, alterations: Sequence[Alteration]) -> set[int]:
-    """The tables that the publication names because of the task."""
+    """Return the oids of the tables that are in the publication because the task has added them."""
     if publication is None:
         return set()
     if publication.is_marked:
@@ -118,7 +122,11 @@ def _added_oids(publication: Publication | None, alterations: Sequence[Alteratio
 
 
 def _earlier_identity(member: Member, alteration: Alteration | None, is_published: bool) -> Identity | None:
-    """None: the table's identity is not the task's doing. On another server, the oid may be that of any table."""
+    """Return the replica identity that a table had before the task changed it, or None if the task has not.
+
+    The oid alone does not identify the table, since on another server it may be that of any table. So the table must
+    also have the recorded name, or be in the task's publication (`is_published`).
+    """
     if alteration is None or not alteration.identity_after or not (is_published or member.title == alteration.table):
         return None
     has_lost_index = member.identity.has_lost_index and alteration.identity_after.startswith("USING INDEX")
@@ -133,6 +141,7 @@ def _drop_statement(publication: str, member: Member) -> str:
 
 
 def _relieve(session: Session, member: Member, reason: str, statement: str) -> None:
+    """Run a statement that makes a table writable again, and log why. Raises: OperationFailed."""
     harm = f"PostgreSQL refuses the application's updates and deletes of '{member.title}', because {reason}"
     try:
         run_step(session, Step(statement))
@@ -142,7 +151,10 @@ def _relieve(session: Session, member: Member, reason: str, statement: str) -> N
 
 
 def _run_if_allowed(session: Session, step: Step) -> None:
-    """What only an administrator can undo is left to one. Other failures, such as a lock, are tried again."""
+    """Run a step, but only log a warning if the user lacks the privilege or the step would block writes.
+
+    Such a change is left to an administrator. Other failures, such as a lock timeout, are raised to be retried.
+    """
     try:
         run_step(session, step)
     except (StatementFailed, WritesRefused) as error:

@@ -1,4 +1,8 @@
-"""Decides whether the documents of a root table still follow from the source, or have to be loaded again."""
+"""Decides whether the documents of a root table still match the source, or have to be loaded again.
+
+They become *stale* when rows change without a message in the stream, which `fingerprints.py` detects. The usual remedy
+is a reload. `Sparing` describes the tasks that only get a warning instead.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""Tells whether a query of the source sees the transactions that the stream has delivered.
+"""Checks whether queries of the source can already see the transactions that the stream has delivered.
 
-PostgreSQL streams a commit once it is on disk, but shows it to queries only later: usually microseconds later, and with
-a synchronous standby when that has confirmed it. A row that is read in between would undo the change for good.
+PostgreSQL streams a commit as soon as it is on disk, but makes it visible to queries only later. The delay is usually
+microseconds, but with a synchronous standby it lasts until the standby has confirmed the commit. A query in that
+interval returns the old row, and writing that to a document would undo the streamed change for good.
 """
 
 from __future__ import annotations
@@ -16,18 +17,27 @@ _PAUSES_SECONDS = (0.001, 0.004, 0.02, 0.1, 0.4)
 
 
 class Visibility:
+    """Tracks the ids of streamed transactions until a snapshot of the source includes them."""
+
     def __init__(self, session: Session, interrupt: Interrupt) -> None:
         self._session, self._interrupt = session, interrupt
-        self._delivered: deque[int] = deque(maxlen=limits.CDC_BATCH_ROWS_MAX)  # since the last look
-        self._hidden: set[int] = set()  # at the last look; each occupies a connection of the source
+        self._delivered: deque[int] = deque(maxlen=limits.CDC_BATCH_ROWS_MAX)  # Streamed since the last `_look`.
+        # The transactions that were still invisible at the last `_look`. Each occupies a connection of the source,
+        # which bounds their number.
+        self._hidden: set[int] = set()
 
     def note(self, transaction_id: int) -> None:
+        """Record that the stream has begun to deliver a transaction."""
         if len(self._delivered) == self._delivered.maxlen:
             self._look()
         self._delivered.append(transaction_id)
 
     def is_complete(self) -> bool:
-        """It waits only briefly, and once for a transaction: the standby that a commit waits for may be this task."""
+        """Return whether queries see all delivered transactions, after waiting up to about half a second for that.
+
+        It does not wait for the same transaction twice, because the standby that a commit is waiting for may be this
+        task itself.
+        """
         earlier = self._hidden
         self._look()
         is_patient = earlier.isdisjoint(self._hidden)
@@ -38,6 +48,7 @@ class Visibility:
         return not self._hidden
 
     def _look(self) -> None:
+        """Take a snapshot of the source, and keep in `_hidden` the transactions that it does not include."""
         if ids := self._hidden.union(self._delivered):
             _, end, listed = self._session.value("SELECT pg_current_snapshot()").split(":")
             running, first_later = {int(each) % _IDS for each in listed.split(",") if each}, int(end)

@@ -1,6 +1,7 @@
-"""The documents that one commit changes, as Python values, and the scripts that run on them.
+"""Holds the documents that one commit changes, as Python values, and runs the mapping's scripts on them.
 
-The application may write to the same documents, so each write expects the change vector that was read.
+A document is read once into a `Draft`, changed there by any number of rows, and finally written by `Workspace.batch`.
+The application may write to the same documents meanwhile, so each write expects the change vector that was read.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Commits changes together with the task's state, and sets aside the rows that fail. It works in the task's thread."""
+"""Commits the changes of a CDC sink together with its state, and records the rows that fail.
+
+`Writer` runs in the task's thread. It reaches the cluster through `Surroundings`, which the server implements.
+"""
 
 from __future__ import annotations
 
@@ -172,7 +175,11 @@ class Writer:
         return self._start(self._commit(batch, uploads, self._state_with(changes).json()))
 
     def _state_with(self, changes: Sequence[Change]) -> State:
-        """Return the state to store with some changes. If a part of them can be lost, the next run refreshes all."""
+        """Return the state to store together with these changes.
+
+        If a failover can lose a part of the commit, the state also lists the changed documents as due for a refresh, so
+        that the next run reads them from the source again.
+        """
         if not self.holdings.can_lose_parts:
             return self.state
         keys = ((change.table.collection, _root_key(change)) for change in changes)
