@@ -1,5 +1,6 @@
 """Compares the source and the target of an ETL task or a CDC sink while both are in use.
 
-`verification.py` has the procedure and `report.py` its result. `outgoing.py` is the source's side of ETL, with
-`tables.py` and `documents.py` for its targets. `captured.py` is for CDC sinks.
+`verification.py` has the procedure that all kinds of task share, and `report.py` its options and result. For ETL,
+`outgoing.py` reads the source, and `tables.py` and `documents.py` compare it with a SQL or a document database.
+`captured.py` has the comparison for CDC sinks.
 """

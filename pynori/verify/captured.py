@@ -1,7 +1,12 @@
-"""Compares a root table of a CDC sink, with the tables that it embeds, with the documents of its collection.
+"""Compares a root table of a CDC sink, and the tables that it embeds, with the documents of its collection.
 
-Only what is mapped counts: the application may add properties. Scripts are not run, since their results depend on the
-history of a document. A mapped property that a script assigns is left out.
+The scan first reads the rows page by page, and compares each with its document. It then looks for documents that have
+no row. To avoid a query for every document, ids are hashed into buckets. Each row adds its hash to its bucket's
+*balance*, and each document subtracts its own. Only the documents in buckets whose balance is not zero are looked up in
+the source.
+
+Only mapped properties are compared, since the application may add others. Scripts are not run, because their results
+depend on the history of a document. A mapped property that a script assigns is therefore left out.
 """
 
 from __future__ import annotations
@@ -61,6 +66,8 @@ class _TooLarge(Exception):
 
 
 class CapturedComparison(Comparison):
+    """The comparison for one collection of a CDC sink. `Comparison` describes its public methods."""
+
     def __init__(
         self, database: Database, session: Session, root: MappedTable, task: CapturingTask, options: Options
     ) -> None:
@@ -80,7 +87,7 @@ class CapturedComparison(Comparison):
         self._size_bytes = 0  # of the last page
         self._unmatched_count = 0  # of the documents without a row that are taken for the application's
         self._unmatched_example = ""
-        # By bucket: the hashes of the ids of all rows, less those of all documents. Only the rest can hide extra ones.
+        # For each bucket, the sum of the hashes of the rows' ids, minus that of the documents' ids.
         self._balances = [0] * BUCKETS
 
     def scan(self) -> Iterator[Page]:
@@ -135,6 +142,7 @@ class CapturedComparison(Comparison):
     # ---- the source
 
     def _scan_rows(self) -> Iterator[Page]:
+        """Compare all rows with their documents, in pages whose number of rows adapts to the rows' size."""
         root, session, count = self._root, self._session, _FIRST_PAGE_ROWS
         after = " AND ".join(f"{sql_names([column])} IS NOT NULL" for column in root.places[0])
         while True:
@@ -159,7 +167,7 @@ class CapturedComparison(Comparison):
             count = min(2 * count, count * PAGE_SIZE_BYTES // (self._size_bytes + 1) + 1, PAGE_ROWS)
 
     def _without_lookup(self, roots: dict[Key, Values], suspects: Findings) -> list[str]:
-        """Return the suspects whose ids do not lead back to their rows, since their keys have another form in JSON."""
+        """Return the suspects whose rows cannot be looked up by id, because their keys have another form in JSON."""
         types = [self._root.types[column] for column in self._root.places[0]]
         has_form = any(kind.name in ("interval", "money") or kind.title == "array" for kind in types)
         dates = [column for column, kind in zip(self._root.places[0], types, strict=True) if kind.name in _DATES]
@@ -246,7 +254,11 @@ class CapturedComparison(Comparison):
     # ---- the documents
 
     def _compare_in_halves(self, ids: Sequence[str]) -> Findings:
-        """The version has the document's etag from before and after the read of its rows, and those of the rows."""
+        """Compare the documents with these ids with their rows. If the rows are too large, split the ids in halves.
+
+        A finding's version consists of the document's etag before and after the rows were read, and of the rows'
+        versions. It thus differs if either side has changed.
+        """
         jobs.check()
         root = self._root
         with closing(self._database.snapshot()) as snapshot:

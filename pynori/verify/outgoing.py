@@ -1,6 +1,10 @@
-"""The source's side of a comparison for ETL: the documents, what the script makes of them, and their versions.
+"""The part of verifying an ETL script that does not depend on the kind of target.
 
-An id is either that of a document which the script reads, or a *stray*: the target has it, but no such document.
+`OutgoingComparison` reads the source's documents and runs the script on them, which gives what the target should have.
+Its subclasses in `tables.py` and `documents.py` compare that with the target. They also list the target's *strays*: ids
+that the target has, although the script reads no document with that id.
+
+Fields that depend on the clock or on random numbers are *volatile*, and are not compared. See `volatile.py`.
 """
 
 from __future__ import annotations
@@ -37,7 +41,7 @@ class SendingTask(WatchedTask, Protocol):
 
 
 class Sides(NamedTuple):
-    """What a comparison is made of."""
+    """Everything that is needed to create the comparison for one script."""
 
     setting: Setting
     task: SendingTask
@@ -47,6 +51,8 @@ class Sides(NamedTuple):
 
 
 class OutgoingComparison(Comparison):
+    """The base class of the comparisons for ETL. A subclass implements the abstract methods for its target."""
+
     def __init__(self, sides: Sides, target: Target) -> None:
         setting = sides.setting
         super().__init__(setting.transform.name, sides.task)
@@ -76,7 +82,7 @@ class OutgoingComparison(Comparison):
 
     @abstractmethod
     def compare_strays(self, ids: Sequence[str]) -> Findings:
-        """Return those that the target has and should not have."""
+        """Return a finding for each of these strays that the target should not have."""
 
     @abstractmethod
     def changes_for_stray(self, snapshot: DocumentSnapshot, id: str) -> list[Change]:
@@ -98,10 +104,14 @@ class OutgoingComparison(Comparison):
         return field.lower() in self._ignored or field in self.volatile_by_id.get(id, {}).get(load_name.lower(), ())
 
     def is_neighbours(self, collection: str) -> bool:
+        """Return whether a collection is read by another script that loads to the same tables or collections."""
         return any(neighbour.has(collection) for neighbour in self._sides.neighbours)
 
     def is_exempt(self, item: StreamItem | None) -> bool:
-        """Return whether the target may have anything for an id with this newest item in the source."""
+        """Return whether an id is not to be checked in the target. `item` is its newest item in the source.
+
+        That is so if the document is in conflict, or if another script is responsible for its data.
+        """
         if item is None:
             return False
         is_own_deletion = item.kind != "DOCUMENT" and self.source.has(item.collection)
@@ -116,7 +126,11 @@ class OutgoingComparison(Comparison):
         return ""
 
     def expected(self, snapshot: DocumentSnapshot, changes: Sequence[Change]) -> tuple[list[Entry], Findings]:
-        """Return what the script loads, and the findings for the documents of which that is not known."""
+        """Run the script, and return the entries that the target should have.
+
+        Also return a finding for each document whose entry is unknown, because the script fails on it or loads it
+        depending on the time or on chance. As a side effect, this adapts the page size and notes the volatile fields.
+        """
         script = self._variants[0]
         self.volatile_by_id = {}
         entries, failed = script.run(snapshot, changes)
@@ -250,11 +264,15 @@ class OutgoingComparison(Comparison):
         return self.changes_for_stray(snapshot, id) if document is None else [document]
 
     def _version(self, snapshot: DocumentSnapshot, id: str) -> tuple[int, int]:
-        """Return the etag, and a hash of the metadata, which lists the extensions."""
+        """Return a value that changes whenever the source document behind an id does.
+
+        It is the etag together with a hash of the metadata, which lists the attachments, counters and time series.
+        """
         owner = self.owner_of(snapshot, id)
         return etag_of(snapshot, owner), hash(snapshot.json(owner, True)) if is_possible_id(owner) else 0
 
     def _compare_in_halves(self, entries: Sequence[Entry]) -> Findings:
+        """Compare entries with the target. If it refuses them, halve them until the faulty one stands alone."""
         jobs.check()
         try:
             return self.compare_entries(entries) if entries else {}
@@ -265,7 +283,7 @@ class OutgoingComparison(Comparison):
         return self._compare_in_halves(entries[:middle]) | self._compare_in_halves(entries[middle:])
 
     def _conflicts(self) -> Iterator[Page]:
-        """The task sends a document in conflict when that is resolved."""
+        """Yield the ids in conflict as suspects. The task sends such a document only when the conflict is resolved."""
         after = ""
         while ids := self.database.conflicted(after, PAGE_ITEMS):
             after = ids[-1]

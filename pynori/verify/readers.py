@@ -1,7 +1,8 @@
-"""Reads the rows of a SQL target, and what the target would make of the rows of a script.
+"""Reads the rows of a SQL target, and computes how the target would store the rows of a script.
 
-Only the database knows how it rounds, pads and converts. So the expected rows pass through a temporary table with the
-types of the real one, by the statements of the task itself. Both sides are then read in the same exact form.
+Only the target database knows how it rounds, pads and converts values. So the expected rows are inserted into a
+temporary table that has the column types of the real one, with the same statements that the task uses. Both tables are
+then read in the same lossless form, and their rows can be compared exactly.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Group(NamedTuple):
 
 
 class Reader(Dialect):
-    """Call its methods within a transaction that is rolled back."""
+    """A connection to a SQL target for verification. Call its methods within a transaction that is rolled back."""
 
     temporary_schema: ClassVar[str] = ""
     drop: ClassVar[str] = "DROP TABLE IF EXISTS"
@@ -44,7 +45,7 @@ class Reader(Dialect):
     locking = ""
 
     def count_rows(self, relation: Relation, ids: Sequence[str], only_updatable: bool = False) -> dict[str, int]:
-        """All rows count as updatable, since only a lock on a row would tell."""
+        """Count the rows of each id. `only_updatable` is ignored, since finding that out would lock the rows."""
         return super().count_rows(relation, ids)
 
     def stored(self, relation: Relation, columns: Sequence[Column], ids: Sequence[str], count_max: int) -> list[Row]:
@@ -60,7 +61,10 @@ class Reader(Dialect):
         return rows
 
     def has_exactly(self, relation: Relation, columns: Sequence[Column], ids: Sequence[str], group: Group) -> bool:
-        """Return True if the ids have exactly these rows, and False if the rows have to be read. Raises: Refused."""
+        """Return True if the ids are known to have exactly the rows of `group`. Raises: Refused.
+
+        This is an optional fast path. After False, the caller has to read the rows and compare them.
+        """
         return False
 
     def converted(self, relation: Relation, columns: Sequence[Column], groups: Sequence[Group]) -> list[list[Row]]:
@@ -169,7 +173,7 @@ class PostgreSqlReader(Reader, PostgreSql):
         return self._execute(statement, [relation.quoted])
 
     def has_triggers(self, relation: Relation) -> bool:
-        """The bit 4 of a trigger's type is INSERT."""
+        """Return whether the table or a partition has a trigger on INSERT, which sets the value 4 in `tgtype`."""
         statement = """
             SELECT 1 FROM pg_trigger WHERE NOT tgisinternal AND tgtype & 4 = 4
             AND (tgrelid = to_regclass(%s) OR tgrelid IN (SELECT relid FROM pg_partition_tree(to_regclass(%s))))
@@ -187,7 +191,7 @@ class MySqlReader(Reader, MySql):
     drop = "DROP TEMPORARY TABLE IF EXISTS"
 
     def has_exactly(self, relation: Relation, columns: Sequence[Column], ids: Sequence[str], group: Group) -> bool:
-        """The driver reads rows slowly, so the server adds up their hashes."""
+        """Compare the sums of the rows' hashes on the server, because the driver reads rows slowly."""
         hashed = (relation.id_column, *columns)
         if any(column.type.startswith(_MYSQL_GEOMETRY) for column in hashed):
             return False
@@ -207,7 +211,7 @@ class MySqlReader(Reader, MySql):
         return stored == expected != 0
 
     def _defaults(self, relation: Relation) -> Sequence[Row]:
-        """MariaDB lists a default as SQL. MySQL lists a literal without its quotes."""
+        """Return the defaults as SQL. MariaDB lists them in that form, but MySQL omits the quotes of a literal."""
         assert isinstance(self.catalog, MySqlCatalog)
         statement = """
             SELECT COLUMN_NAME,
@@ -232,7 +236,7 @@ class MySqlReader(Reader, MySql):
         return f"CAST(CONVERT({name} USING utf8mb4) AS BINARY)" if is_text else name
 
     def _exact(self, column: Column) -> str:
-        """The server prints only six digits of a FLOAT."""
+        """Read a FLOAT as a double, since the server would print only six of its digits."""
         return f"{self._name(column)} + 0e0" if column.type.startswith("float") else self._name(column)
 
 
@@ -240,7 +244,7 @@ class SqliteReader(Reader, Sqlite):
     temporary_schema = "temp."
 
     def _begin(self) -> None:
-        """It takes no write lock, and puts no document into a temporary file."""
+        """Begin a transaction without a write lock. Temporary tables stay in memory, to keep documents off the disk."""
         self._cursor.execute("PRAGMA temp_store = MEMORY")
         self._cursor.execute("BEGIN")
 

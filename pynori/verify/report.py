@@ -1,4 +1,4 @@
-"""What a verification is asked to do, and what it finds."""
+"""The options of a verification, its findings about single documents, and the final report."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class Difference(msgspec.Struct, rename="pascal"):
 
 
 class Report(msgspec.Struct, rename="pascal"):
-    """All counts are of documents."""
+    """The result of a verification. All counts are numbers of documents."""
 
     checked: int = 0
     in_flight: int = 0  # they changed during each comparison, while the task kept up

@@ -1,8 +1,11 @@
-"""Separates real differences between a source and its target from changes that are merely in flight.
+"""Runs a verification, and separates real differences from changes that the task has merely not delivered yet.
 
-A scan compares both sides page by page, and holds no snapshot between pages. What differs is only a suspect. It is
-compared again before and after the task has caught up with the source, and counts if it has not changed in between.
-Memory holds one page, a bounded list of suspects, and the differences that are to be listed.
+A scan compares source and target page by page, and holds no snapshot between pages. Both are in use meanwhile, so a
+document that differs is only a *suspect*. It is compared again before and after the task has caught up with the source.
+The difference is confirmed if it persists and the document has not changed in between. A document that changes in every
+round is counted as *in flight*.
+
+Memory use is bounded: one page, a limited list of suspects, and the differences that the report will list.
 """
 
 from __future__ import annotations

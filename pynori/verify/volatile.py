@@ -1,7 +1,8 @@
-"""Finds what an ETL script takes from the clock or from random numbers, and so cannot be compared.
+"""Finds the parts of an ETL script's output that depend on the clock or on random numbers.
 
-Such a script runs twice, with clocks that are years apart and with opposite random numbers. What differs between the
-two results is volatile.
+Such values are *volatile*, and cannot be compared with the target. To find them, the script is run in two variants.
+Each is prefixed with code that shadows `Date`, `Math.random` and `crypto`, so that the two see clocks that are years
+apart and opposite random numbers. Whatever differs between their results is volatile.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ _CRYPTO_SHADOWS: Final = (
 
 
 def variants_of(transform: Transform) -> list[Transform]:
-    """Return the script itself if it depends on neither, and otherwise its two variants."""
+    """Return the two variants of a script, or only the script itself if it uses neither the clock nor randomness."""
     if not transform.facts.is_volatile:
         return [transform]
     shadows = [_SHADOWS.format(past_ms=0, random=0), _SHADOWS.format(past_ms=_PAST_MS, random=0.9999999999)]
