@@ -527,7 +527,7 @@ def test_a_change_waits_for_the_cluster_as_long_as_the_setting_says(tmp_path: Pa
         (node,) = await cluster.of(1)
         proposals = node.state.driver._proposals
         number = proposals.add(*next(iter(COMMANDS)), {})
-        proposals.taken(math.inf)  # so it is never sent
+        proposals.taken(math.inf, 0)  # so it is never sent
         with pytest.raises(RequestTimeout, match=r"within 1 s \(Cluster.OperationTimeoutInSec\)"):
             await proposals.result(number)
 

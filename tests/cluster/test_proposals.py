@@ -19,18 +19,19 @@ def test_a_repeated_proposal_is_the_same_one() -> None:
         proposals = Proposals(process=7, wait_s=1.0)
         number = proposals.add(*SUSPEND)
         first = decode_proposal(proposals.fresh[0])
-        proposals.taken(now=5.0)
-        proposals.repeat(until=4.0, applied_index=9)
+        proposals.taken(now=5.0, applied_index=9)
+        proposals.repeat(until=4.0)
         assert proposals.fresh == [], "it was taken later than that"
-        proposals.repeat(until=5.0, applied_index=9)
-        proposals.taken(now=6.0)
-        proposals.repeat(until=6.0, applied_index=12)
+        proposals.repeat(until=5.0)
+        proposals.taken(now=6.0, applied_index=50_000)  # after a snapshot, which may include the first attempt
+        proposals.repeat(until=6.0)
         again = decode_proposal(proposals.fresh[0])
         assert (first.proposer, first.number, first.since) == (7, number, 0)
         assert (again.proposer, again.number, again.since) == (7, number, 9)
         recent = Recent()
         recent.add(10, first.proposer, first.number)
         assert recent.was_applied(again)
+        assert Recent.is_too_old(again, 50_001)
 
     asyncio.run(steps())
 
@@ -41,7 +42,7 @@ def test_only_what_was_never_sent_is_refused() -> None:
     async def steps() -> None:
         proposals = Proposals(process=7, wait_s=1.0)
         sent = asyncio.create_task(proposals.result(proposals.add(*SUSPEND)))
-        proposals.taken(now=5.0)
+        proposals.taken(now=5.0, applied_index=9)
         held = asyncio.create_task(proposals.result(proposals.add(*SUSPEND)))
         await asyncio.sleep(0)
         proposals.give_up(Unavailable("The server is stopping"))

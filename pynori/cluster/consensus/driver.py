@@ -353,7 +353,7 @@ class Driver:
         if fresh and self._node.leader and self._failure is None and not self._closed:
             try:
                 self._node.propose_many(fresh)
-                self._proposals.taken(self._loop.time())
+                self._proposals.taken(self._loop.time(), self.applied_index)
             except ProposalDropped:
                 pass  # a transfer is going on, or too much is uncommitted: the next tick tries again
         self._ask_reads()
@@ -386,7 +386,7 @@ class Driver:
             self._pump()
         if self._proposals.has_any or self._reads.has_any:
             self._give_up_without_leader()
-        self._proposals.repeat(self._loop.time() - limits.PROPOSAL_RETRY_MS / 1_000, self.applied_index)
+        self._proposals.repeat(self._loop.time() - limits.PROPOSAL_RETRY_MS / 1_000)
         if self._proposals.fresh:
             self._take_soon()
         self._arm()
@@ -480,7 +480,7 @@ class Driver:
                 self.on_leader()
                 if self.leaders.see(node.leader, self._loop.time()):
                     if self.leaders.changes:  # The leader that took the pending proposals may be gone.
-                        self._proposals.repeat(self._loop.time(), self.applied_index)
+                        self._proposals.repeat(self._loop.time())
                     self._take_soon()
         if self._orders.has_any and self._writer is None and not self._closed:
             self._writer = self._loop.create_task(self._write_rounds(), name="cluster state")

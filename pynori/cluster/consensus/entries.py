@@ -27,7 +27,7 @@ class Proposal(msgspec.Struct, array_like=True):
 
     proposer: int  # a number of the process that proposes
     number: int  # of the proposal, within that process
-    since: int  # 0 in the first attempt; in a repetition, the proposer's applied index when it first repeated it
+    since: int  # 0 in the first attempt; in a repetition, the proposer's applied index at the first attempt
     name: str  # of the command
     version: int
     fields: dict[str, Any]

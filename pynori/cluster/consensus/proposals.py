@@ -121,19 +121,23 @@ class Proposals:
 
     # ------------------------------------------------------------ of the driver
 
-    def taken(self, now: float) -> None:
-        """Record that the core has taken all fresh proposals."""
+    def taken(self, now: float, applied_index: int) -> None:
+        """Record that the core has taken all fresh proposals.
+
+        A repetition names the applied index of the first attempt. A later index would not prove that the attempt was
+        lost, because the node may have skipped its entry by installing a snapshot.
+        """
         for number in self._fresh:
-            self._waiting[number].sent_at = now
+            waiting = self._waiting[number]
+            waiting.sent_at = now
+            waiting.proposal.since = waiting.proposal.since or max(1, applied_index)
         self._fresh.clear()
 
-    def repeat(self, until: float, applied_index: int) -> None:
+    def repeat(self, until: float) -> None:
         """Make the proposals fresh again that the core took up to the time `until`, since they may have been lost."""
         for number, waiting in self._waiting.items():
             if waiting.sent_at and waiting.sent_at <= until and number not in self._fresh:
-                proposal = waiting.proposal
-                proposal.since = proposal.since or max(1, applied_index)
-                self._fresh[number] = encode_proposal(proposal)
+                self._fresh[number] = encode_proposal(waiting.proposal)
 
     def settle(self, results: Iterable[tuple[int, Agreed | Exception]]) -> None:
         """Pass on the results of commands that are applied and durable. Those of cancelled proposers are dropped."""

@@ -91,7 +91,7 @@ MUTANTS = {
     ),
     "proposal is repeated as a new one": one(
         "pynori.cluster.consensus.proposals",
-        "                proposal.since = proposal.since or max(1, applied_index)\n", "",
+        "            waiting.proposal.since = waiting.proposal.since or max(1, applied_index)\n", "",
         missed="the second application is refused by the index that a change expects",
     ),
     "group may lose its last member": one(
