@@ -1,4 +1,4 @@
-"""Checks the code that a record holds: analyzers, sorters, and the scripts that resolve conflicts."""
+"""Validates the code that clients store in a database's record: analyzers, sorters and conflict resolution scripts."""
 
 from __future__ import annotations
 
@@ -23,10 +23,12 @@ _USING = re.compile(r"^\s*using\s+[\w.]+\s*;|\bnamespace\s+[\w.]+\s*[{;]|\bclass
 
 
 def is_csharp(code: str) -> bool:
+    """Guess whether code is C#, from a `using` directive, a namespace or a class with a base type."""
     return _USING.search(code) is not None
 
 
 def definition_of(given: Any) -> Definition:
+    """Return the name and code of a client's analyzer or sorter. Raises InvalidArgument if either is missing."""
     name = given.get("Name") if isinstance(given, dict) else None
     code = given.get("Code") if isinstance(given, dict) else None
     if not isinstance(name, str) or not name.strip() or not isinstance(code, str) or not code.strip():
@@ -42,6 +44,7 @@ def check_analyzer(given: Definition) -> None:
 
 
 def check_sorter(given: Definition, runner: ProgramRunner) -> None:
+    """Raise SorterCompilationError unless a sorter is valid JavaScript. Sorters in C# are refused."""
     name, code = given["Name"], given["Code"]
     if is_csharp(code):
         declared = {found.group(1) for found in _CLASS.finditer(code)}
@@ -58,7 +61,10 @@ def check_sorter(given: Definition, runner: ProgramRunner) -> None:
 
 
 def checked_solver(given: dict[str, Any], runner: ProgramRunner) -> dict[str, Any]:
-    """The rules that a client sends. Raises: InvalidArgument, JavaScriptError for a script that does not compile."""
+    """Validate a client's rules for resolving conflicts, and return them as they are to be stored.
+
+    Raises InvalidArgument, or JavaScriptError for a script that does not compile.
+    """
     given = checked_conflict_rules(given)
     scripts = given.get("ResolveByCollection") or {}
     kept = {}

@@ -1,8 +1,9 @@
-"""Compacts an open database: writes new files beside the old ones, exchanges their names, and removes the old files.
+"""Compacts an open database: writes new files beside the old ones, swaps the two folders, and removes the old files.
 
-The new files grow in a folder whose name begins with a dot, and the exchange leaves the old files in it. The start of
-the server removes such folders. So whenever the server ends, one complete folder has the name of the database.
-`pynori.runtime.files.replacement` says what happens on a file system that cannot exchange names.
+The new files are written into a folder whose name begins with a dot, and the swap leaves the old files under that name.
+The server removes such folders when it starts. So whenever the server stops or crashes, one complete folder has the
+name of the database. `pynori.runtime.files.replacement` describes what happens on a file system that cannot swap two
+names.
 """
 
 from __future__ import annotations
@@ -30,17 +31,17 @@ IN_MEMORY = (
 
 
 def check_compactable(found: OpenDatabase) -> Path:
-    """The folder of the database. Raises: OperationFailed when it is in memory."""
+    """Return the folder of a database. Raises OperationFailed if the database is in memory."""
     if found.database.directory is None:
         raise OperationFailed(IN_MEMORY)
     return found.database.directory
 
 
 async def compact(databases: OpenDatabases, name: str, operation: Operation) -> None:
-    """Write the files of a database anew, without its free space; the operation tells how that goes.
+    """Rewrite the files of a database without their free space, and report the outcome through `operation`.
 
-    Reads and writes go on until the last rows are brought over. Then new requests wait, streams end, the folders change
-    their names in one step, and the new files are opened.
+    Reads and writes continue until the last rows are being copied. Then new requests wait, streams end, the folders are
+    swapped in one step, and the new files are opened.
     """
     try:
         async with databases.turn(name):
@@ -52,7 +53,7 @@ async def compact(databases: OpenDatabases, name: str, operation: Operation) -> 
 
 
 async def _compact(databases: OpenDatabases, found: OpenDatabase, operation: Operation) -> dict[str, Any]:
-    """Returns what the client of the operation reads."""
+    """Copy the database, swap the folders and reopen it. Return the result of the operation for the client."""
     loop = asyncio.get_running_loop()
     directory = check_compactable(found)
     target = directory.with_name(f".compacting-{directory.name}")

@@ -1,4 +1,10 @@
-"""Tells other nodes how far this node's instance of a database is, and asks them the same, for a hand-over."""
+"""Exchanges reports about the instances of a database between nodes, so that one can be removed without losing writes.
+
+A `CopyReport` describes one node's instance: its change vector, and whether it is still opening, damaged, recovering or
+*sealed*. A sealed instance can take no more writes, so its change vector is final. A `Survey` is the set of reports
+from all nodes of the database. `removal.py` uses surveys to decide whether another instance has everything that the
+departing one has.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +29,7 @@ OPERATION = "copy"
 
 
 class CopyReports:
-    """The reports of one node. Belongs to one event loop."""
+    """Collects reports from other nodes, and serves this node's own. Belongs to one event loop."""
 
     def __init__(self, databases: OpenDatabases, state: ClusterState, is_damaged: Callable[[str], bool]) -> None:
         self._is_damaged = is_damaged
@@ -33,17 +39,23 @@ class CopyReports:
         self._tasks = Tasks()
 
     def register_last_vectors(self, last_vectors: Callable[[str, str], dict[str, str]]) -> None:
-        """Take the supervisor's source of `CopyReport.last_vectors`, by a database's lower-case name and its group."""
+        """Register the supervisor's function that supplies `CopyReport.last_vectors`.
+
+        Its arguments are a database's lower-case name and the id of its group.
+        """
         self._last_vectors = last_vectors
 
     async def close(self) -> None:
-        """Finish the reports that have opened files."""
+        """Wait for the reports in progress, which may have opened the files of a database."""
         await self._tasks.finish()
 
     # ------------------------------------------------------------ asking
 
     async def survey(self, name: str, silent: frozenset[str] = frozenset()) -> Survey:
-        """Ask the nodes of a database and the leader, except the `silent` ones. Raises: DatabaseDoesNotExist."""
+        """Collect reports from the nodes of a database and from the leader, skipping the nodes in `silent`.
+
+        A node that does not respond is missing from the result. Raises DatabaseDoesNotExist.
+        """
         record = self._state.records.shared(name)
         known = self._state.records.topology(name)
         tags = sorted({*known.instances, self._state.leader_tag} - {""} - silent)
@@ -77,7 +89,8 @@ class CopyReports:
         except PynoriError as error:
             if not lacks_operation(error):
                 raise
-        # A node of level 3 tells only its vector. It never seals, so a last write can only keep its files.
+        # An older node, of feature level 3, reports only its vector. It never seals an instance, so it is taken as
+        # sealed. If a last write does reach it, the only effect is that its files are kept.
         question = {"report": "sound-copy", "database": hello["database"]}
         response = await ask_node(url, "monitor", hello | {"question": question}, tls)
         return CopyReport(hello["index"], response.get("ChangeVector"), is_sealed=True)
@@ -85,7 +98,7 @@ class CopyReports:
     # ------------------------------------------------------------ being asked
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """Open the channel on which another node asks. Raises: Forbidden when it is of another cluster."""
+        """Open the channel on which another node asks for a report. Raises Forbidden for a node of another cluster."""
         self._state.driver.transport.check(hello)
 
         async def respond() -> dict[str, Any]:
@@ -95,6 +108,7 @@ class CopyReports:
         return serve_question(respond, self._tasks, "report of an instance")
 
     async def _report(self, key: str, group: str) -> CopyReport:
+        """Return the report on this node's instance. The files of a disabled database are opened briefly for it."""
         records, databases = self._state.records, self._databases
         last_vectors = self._last_vectors(key, group)
         if not records.has(key) or records.group_id(key) != group or not records.is_here(key):

@@ -1,7 +1,15 @@
-"""The databases of this node, and what clients change about them: create, delete, place, disable, compact.
+"""Carries out clients' commands on the databases of this node: create, delete, place, disable, compact and restore.
 
-A change is agreed on by the cluster first. This node then does its part at once, and the client is answered when that
-is done; the other nodes do theirs on their own (`instances.py`), and are waited for a while.
+Each change is first committed to the cluster's state. This node then does its own share of the work at once, and
+responds to the client when that is done. The other nodes do theirs when they see the change (`instances.py`), and this
+node waits for them for a limited time.
+
+Terms used here:
+
+- The *turn* of a name is the lock that is held while that database is opened, closed, created or removed.
+- A *note* is an entry in the cluster's state that lists the nodes which still have to create or remove files.
+- A *hard* deletion removes the files, and a *soft* one keeps them for a later database of the same name.
+- A *hand-over* gets an instance's writes to another instance before the first is removed (`removal.py`).
 """
 
 from __future__ import annotations
@@ -62,7 +70,7 @@ Followed = tuple[int, OpenDatabase | None, list[Index]]
 
 @dataclass(frozen=True, slots=True)
 class CreatedDatabase:
-    """Answer of a creation."""
+    """The result of creating a database."""
 
     raft_index: int
     name: str
@@ -89,12 +97,12 @@ class Databases(OpenDatabases):
         self.keys = DatabaseKeys(self, self._instances, state)
         self.removal = Removal(self, self._instances, state, clock, is_damaged)
         self.loading = Loading(self, self._instances, clock, unload_rules)
-        self._work = Tasks()  # on files; a stopping server waits for it
+        self._work = Tasks()  # Work on files, which a stopping server waits for.
         self._outvoted: frozenset[str] = frozenset()  # tags of the other nodes whose clocks are wrong
         self._restores: dict[str, Operation] = {}  # those that run, by lower-case name
 
     def names(self) -> list[str]:
-        """Names of all databases, open or not, in order. A sharded one stands once."""
+        """Return the names of all databases, open or not, in order. A sharded database is listed once."""
         names = self._state.records.names()
         return list(dict.fromkeys(map(sharding.plain_name, names))) if self._state.sharded.maps else names
 
@@ -102,9 +110,9 @@ class Databases(OpenDatabases):
         return super().problems() + self.keys.problems() + self._instances.problems()
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """The channel on which an instance elsewhere sends to a database of this node.
+        """Open the channel on which an instance elsewhere replicates to a database of this node.
 
-        hello: the sender's, see `replication/PROTOCOL.md`. Raises: why the channel is refused.
+        `hello` is the sender's first message, see `replication/PROTOCOL.md`. A refusal is raised as an error.
         """
         name = hello.get("database")
         if not isinstance(name, str):
@@ -115,14 +123,15 @@ class Databases(OpenDatabases):
         return self.files.copies.tell_position(hello) or find(name).replication.accept(hello)
 
     def accept_comparison(self, hello: dict[str, Any]) -> Channel:
-        """The channel on which another node compares an instance of this one. Raises: why it is refused."""
+        """Open the channel on which another node compares an instance of this node. A refusal is raised."""
         return self.find_for_siblings(str(hello.get("database"))).replication.accept_comparison(hello)
 
     async def catch_up(self, name: str, since: Followed | None = None) -> bool:
-        """Follow all that the cluster has agreed on before this call; returns whether this node was behind.
+        """Apply everything that the cluster committed before this call, and return whether this node was behind.
 
-        To be asked before something is refused for what this node knows. name: the database that it is about, "": none.
-        A caller that has yielded to the event loop since it looked passes what `followed` returned then, as `since`.
+        Call this before refusing a request on the basis of this node's state, which may be out of date. `name` is the
+        database concerned, or "" for none. If the caller has yielded to the event loop since it read the state, it
+        passes as `since` what `followed` returned at that time.
         """
         driver = self._state.driver
         if driver.is_alone or driver.is_cut_off or name.lower() in self._restores:
@@ -203,12 +212,15 @@ class Databases(OpenDatabases):
         keeps_database: bool = False,
         on_loss: Callable[[str], None] = lambda loss: None,
     ) -> int:
-        """Delete databases, or their instances on some nodes; hard: with their files. Unknown names are ignored.
+        """Delete databases, or only their instances on `nodes`. Unknown names are ignored.
 
-        A database goes if all its nodes are named, unless `keeps_database` is set. Other instances go after their
-        hand-over; force: see `Terms`; on_loss: is told the writes that are given up. Returns the raft index; -1 when
-        locks have prevented every deletion. Raises: OperationFailed when a lock forbids the deletion of one, and none
-        is deleted then; or when a write or the last complete copy would be lost.
+        `hard` removes the files too. If all nodes of a database are named, the database itself is deleted, unless
+        `keeps_database` is set. Otherwise each instance is removed after its hand-over. `force` is explained in
+        `Terms`, and `on_loss` is called with a description of any writes that are given up.
+
+        Returns the raft index, or -1 if lock modes prevented every deletion. Raises OperationFailed if a lock mode
+        forbids deleting one of the databases, in which case none is deleted, or if a write or the last complete copy
+        would be lost.
         """
         if nodes is not None:
             await self._state.driver.read_barrier()
@@ -236,7 +248,10 @@ class Databases(OpenDatabases):
         return raft_index
 
     async def preview_deletion(self, name: str, hard: bool, nodes: list[str] | None) -> bool:
-        """Return whether a lock would make `delete` do nothing. Raises its refusals, except those of a hand-over."""
+        """Return whether a lock mode would make `delete` do nothing.
+
+        Raises the errors with which `delete` would refuse, except those of a hand-over.
+        """
         await self.catch_up(name)
         record = self._record_to_delete(name, nodes)
         if record is None:
@@ -249,7 +264,10 @@ class Databases(OpenDatabases):
         return False
 
     def _record_to_delete(self, name: str, nodes: list[str] | None) -> Record | None:
-        """Return a record of what a deletion names. Raises OperationFailed for a lock, or if a shard would be lost."""
+        """Return the record of the database or shard to delete, or None if there is none.
+
+        Raises OperationFailed if its lock mode forbids the deletion, or if a shard would be lost.
+        """
         if (shard_map := self._state.sharded.get(name)) is not None:
             if nodes is not None:
                 raise OperationFailed(
@@ -286,7 +304,10 @@ class Databases(OpenDatabases):
         return raft_index
 
     async def _delete_with(self, name: str, nodes: list[str], hard: bool, keeps_database: bool) -> bool:
-        """Delete the database if it has no other nodes, and return whether it is gone. Raises: OperationFailed."""
+        """Delete the whole database if `nodes` are all of its nodes, and return whether it is gone.
+
+        Raises OperationFailed if that would remove the last copy of a shard, or of a database that is to be kept.
+        """
         records = self._state.records
         for _ in range(limits.RECORD_UPDATE_TRIES_MAX):
             if not records.has(name):
@@ -318,7 +339,10 @@ class Databases(OpenDatabases):
         return list(filter(None, [await self.removal.remove(name, tag, terms) for tag in nodes]))
 
     async def _delete(self, name: str, hard: bool, expected_index: int | None = None) -> int:
-        """Delete one database, with the files of this node. `Instances` takes this node off the note."""
+        """Delete one database and this node's files of it, and return the raft index.
+
+        `Instances` later tells the cluster that this node has finished the deletion.
+        """
         if self._state.sharded.get(name) is not None:
             return await self._delete_sharded(name, hard)
         if self._state.records.restoring_on(name):
@@ -346,10 +370,10 @@ class Databases(OpenDatabases):
     async def add_instance(
         self, name: str, node: str | None, asked_mentor: str | None, source: str = "", mentors: Sequence[str] = ()
     ) -> str:
-        """Give a database an instance on one more node, by default on the one with the fewest; returns its tag.
+        """Add an instance of a database on `node`, by default the node with the fewest instances, and return its tag.
 
-        source: the node whose instance goes when the new one is complete. mentors: without `asked_mentor`, the first of
-        these that is still a member feeds the new instance.
+        For a move, `source` is the node whose instance is removed once the new one is complete. The *mentor* is the
+        member that fills the new instance: `asked_mentor`, or else the first of `mentors` that is still a member.
         """
         self._refuse_restoring(name)
         state = self._state
@@ -470,6 +494,7 @@ class Databases(OpenDatabases):
             )
 
     def _refuse_restoring(self, name: str) -> None:
+        """Raise AlreadyExists if a database of this name is being restored."""
         if name.lower() in self._restores or self._state.records.restoring_on(self._state.sharded.record_name(name)):
             raise AlreadyExists(f"database '{name}' is being restored")
 
@@ -491,6 +516,7 @@ class Databases(OpenDatabases):
                         await self._instances.finish_deletion(key)
 
     def _is_abandoned(self, key: str) -> bool:
+        """Return whether the record says that this node is restoring the database, and the cluster has a leader."""
         return bool(self._state.leader_tag) and self._state.records.restoring_on(key) == self._state.node_tag
 
     # ------------------------------------------------------------ waiting for other nodes
@@ -505,7 +531,7 @@ class Databases(OpenDatabases):
             await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
 
     async def made_elsewhere(self, *names: str) -> None:
-        """Wait until the other nodes have made the files of their instances: those that can be reached, for a while."""
+        """Wait, for a limited time, until the other reachable nodes have created the files of these databases."""
 
         def unmade() -> list[str]:
             return [tag for name in filter(self._state.records.has, names) for tag in self._state.files.unmade_on(name)]
@@ -513,7 +539,7 @@ class Databases(OpenDatabases):
         await self._until_others_have(unmade, limits.DATABASE_MADE_WAIT_MS / 1_000)
 
     async def pending_deletes(self, names: list[str], wait_s: float) -> list[str]:
-        """The tags of the nodes that have not removed the files of deleted databases, after `wait_s` at most."""
+        """Wait up to `wait_s` for other nodes to remove deleted databases. Return the tags of those that have not."""
 
         keys = {name.lower() for name in names}
         groups = [key for key in self._state.tables["deleting"] if key in keys or sharding.plain_name(key) in keys]
@@ -554,9 +580,10 @@ class Databases(OpenDatabases):
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
 
     def look_at_majority(self) -> None:
-        """Pause the tasks of this node while it has no majority or its clock is in doubt, and resume them.
+        """Adapt the open databases to the state of the majority and of the nodes' clocks.
 
-        Take over those of a node with a wrong clock. Keep this node's clock from dating writes in the future.
+        This node's tasks are paused while it has no majority or its clock is in doubt, and resumed afterwards. The
+        tasks of a node with a wrong clock are taken over. This node's clock is kept from dating writes in the future.
         """
         clocks = self._state.gossip.clock_watch
         before, self._outvoted = self._outvoted, clocks.outvoted_nodes()

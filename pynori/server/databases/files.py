@@ -1,7 +1,8 @@
-"""The folders of this node's databases and of their indexes: made, opened, removed.
+"""Creates, opens and removes the folders of this node's databases and of their indexes.
 
-A folder has the name of its database. A folder whose name begins with "." is being made or removed; the next start of
-the server removes it.
+A folder has the name of its database. A folder whose name begins with "." is being created or removed, and the next
+start of the server removes it. This module also finds the encryption key for a folder, and reads the change vector of a
+closed database, to decide whether its files can be removed without losing writes.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
 from pynori.server.databases.old_copies import OldCopies, begin_recovery
 
-_UNSENT = "unsent"  # an empty file
+_UNSENT = "unsent"  # An empty file that marks the folder of a deleted instance with writes that the members lack.
 
 
 class DatabaseFiles:
@@ -39,7 +40,7 @@ class DatabaseFiles:
         self, directory: Path | None, state: ClusterState, options: DatabaseOptions, clock: Clock, rand: Rand,
         ring: KeyRing | None = None,
     ) -> None:  # fmt: skip
-        """directory: `Databases` in the data directory; None: everything is in memory."""
+        """`directory` is the folder `Databases` in the data directory, or None if everything is in memory."""
         self._directory = directory
         self._state = state
         self._options = options
@@ -53,11 +54,14 @@ class DatabaseFiles:
         return self._directory is None
 
     def path(self, name: str) -> Path | None:
-        """The folder of a database, whether it is there or not; None: in memory."""
+        """Return the folder of a database, whether or not it exists, or None if databases are in memory."""
         return None if self._directory is None else self._directory / name
 
     def index_path(self, name: str) -> Path | None:
-        """The folder of a database's indexes. It lies apart, for a compaction exchanges the database's whole folder."""
+        """Return the folder of a database's indexes, or None if they are in memory.
+
+        It is outside the database's own folder, because a compaction replaces that folder as a whole.
+        """
         if self._directory is None or self._options.in_memory:
             return None
         return self._directory.with_name("Indexes") / name
@@ -67,10 +71,10 @@ class DatabaseFiles:
         return path is not None and path.exists()
 
     async def open(self, name: str, may_make: bool = False) -> Database:
-        """Open the files of a database. may_make: it is new, so they may be missing, and are made then.
+        """Open the files of a database. If `may_make` is set, the database is new, and missing files are created.
 
-        Files that may be an old copy get a new id first. Raises: DatabaseLoadFailure when they are missing;
-        EngineError, OSError.
+        Files that may be an old copy get a new id first. Raises DatabaseLoadFailure if the files are missing, and
+        EngineError or OSError if they cannot be opened.
         """
         path = self.path(name)
         group = self._state.records.group_id(name) if self._state.records.has(name) else ""
@@ -98,7 +102,8 @@ class DatabaseFiles:
     async def make(self, name: str, fill: Callable[[DocumentStore], Awaitable[None]] | None = None) -> Database:
         """Make the files of a database that is being restored, with the content that `fill` gives them."""
         if (path := self.path(name)) is not None:
-            # The engine builds inside a folder that is there. So its deletion takes all that a crash leaves.
+            # The engine builds its files inside the folder if that exists. Deleting the folder then removes all that a
+            # crash may leave.
             path.mkdir(0o700)
             await asyncio.to_thread(sync_directory, path.parent)
         options = self._options_now(name)
@@ -114,7 +119,10 @@ class DatabaseFiles:
         return sharding.bitmap(sharding.Shard.of(self._state.records.shared(name)).buckets)
 
     def key_of(self, name: str) -> Key | None:
-        """The record says whether there must be one; the files do so only when it is gone. Raises: WrongKey."""
+        """Return the encryption key of a database, or None if it is not encrypted. Raises WrongKey if it is missing.
+
+        The record says whether the database is encrypted. The files are consulted only if there is no record.
+        """
         records = self._state.records
         if not (records.is_encrypted(name) if records.has(name) else any(map(is_encrypted, self.folders_named(name)))):
             return None
@@ -123,7 +131,7 @@ class DatabaseFiles:
         return key
 
     def folders_named(self, name: str) -> list[Path]:
-        """The folders that share the key of a name: those of its shards, and kept ones that differ in case."""
+        """Return the folders that share the key of a name: its own, its shards', and any that differ only in case."""
         if self._directory is None:
             return []
         return [
@@ -151,7 +159,7 @@ class DatabaseFiles:
         return vector
 
     async def read_standing(self, name: str) -> tuple[str | None, bool]:
-        """Return the change vector as `read_vector` does, and whether the files are an old copy that awaits feeding."""
+        """Return the change vector as `read_vector` does, and whether the files are an old copy yet to catch up."""
         if (path := self.path(name)) is None or not path.exists():
             return "", False
         try:
@@ -193,8 +201,9 @@ class DatabaseFiles:
         return await self.copies.put_aside(path)
 
     async def remove(self, name: str, database: Database | None) -> None:
-        """Remove the files of a closed database and of its indexes. database: it, if it was open."""
-        existed = database is not None or self.exist(name)  # at a second call, a key is that of the next database
+        """Remove the files of a closed database and of its indexes. Pass `database` if it was open until now."""
+        # If the files were already gone, a stored key belongs to the next database of this name, and must stay.
+        existed = database is not None or self.exist(name)
         if self._state.records.has(name):
             self.copies.held.discard(self._state.records.group_id(name))
         await self.remove_indexes(name)

@@ -1,4 +1,10 @@
-"""Makes, opens, closes and removes this node's instances of databases, as the cluster's state says.
+"""Creates, opens, closes and removes this node's instances of databases, as the cluster's state prescribes.
+
+Creating a database changes both the cluster's state and the files on several nodes. To make that safe against crashes,
+the record enters the state together with a *note*, which lists the nodes that still have to create files. Each node
+creates its files, completely or not at all, and then takes itself off the note. A deletion works the same way: the
+record or an instance leaves the state, a note enters it, and each node removes its files and takes itself off the note.
+If the server stops in between, the next start reads the notes and finishes the work.
 
 A creation changes the state and the files. The record enters the state together with a note, which names the nodes that
 have files to make. Each node makes its files, completely or not at all, and takes itself off the note. A deletion goes
@@ -8,6 +14,8 @@ themselves off the note. When the server ends in between, the next start reads t
 So a folder that is missing without a note is a loss: the server reports it, and never makes an empty one in its place.
 A folder without a record and a note is one that a deletion has kept on request. A node removes the files of a deleted
 database before it makes those of a new one with the same name, so no database gets the folder of another.
+
+The *turn* of a name is the lock that is held while that database is opened, closed, created or removed.
 """
 
 from __future__ import annotations
@@ -68,11 +76,15 @@ class Instances:
                 self._apply_transactions(key)
 
     def _apply_transactions(self, place: str) -> None:
-        """Have a database apply a new cluster-wide transaction. On a single node the request does that."""
+        """Have a database apply a new cluster-wide transaction, whose key in the cluster's state is `place`.
+
+        On a single node with an unsharded database, the request that proposed the transaction does that itself.
+        """
         if self._state.driver.is_alone and not self._state.sharded.maps:
             return
         for each in self._databases.open_databases():
-            # Also the only instance: the request may have come to one that has just been removed.
+            # In a cluster, even a database's only instance needs this: the request may have gone to one that has just
+            # been removed.
             is_left_to_request = self._state.driver.is_alone and each.shard.instance is None
             if place.startswith(each.group_id + "/") and self._state.records.has(each.name) and not is_left_to_request:
                 each.transactions.catch_up_soon()
@@ -83,9 +95,10 @@ class Instances:
         return state.records.has(name) and state.records.is_here(name) and not state.records.is_disabled(name)
 
     def stays_loaded(self, name: str) -> bool:
-        """Whether others count on a database without asking for it: its other instances, a task, the supervisor.
+        """Return whether a database must never be unloaded, because others rely on it without sending requests.
 
-        So does one with a time rule, and one that is being made, disabled or deleted, until that is done.
+        That is so if it has other instances, an enabled task that runs inside it, or periodic work such as expiration,
+        or if it is a shard. It also stays loaded while it is being created, disabled or deleted.
         """
         if not self.is_wanted(name) or self._state.files.is_unmade(name):
             return True
@@ -125,7 +138,7 @@ class Instances:
         return self.is_wanted(key) and failure is None
 
     async def follow(self, key: str) -> None:
-        """Do for one database what the state says."""
+        """Open, close or remove the instance of one database, so that it matches the cluster's state."""
         # Without a leader the cluster takes no note; `look_at_notes` tries again.
         self._unfollowed.add(key)
         with contextlib.suppress(Unavailable, RequestTimeout):
@@ -138,14 +151,17 @@ class Instances:
             self._unfollowed.discard(key)
 
     async def _mark(self, opened: OpenDatabase) -> None:
-        """Mark the files of a database that has got its first receiver."""
+        """Mark the files of an instance as current, now that it replicates to somebody. See `old_copies.py`."""
         path = opened.database.directory
         async with self._databases.turn(opened.name):
             if path is not None and self._databases.look_up(opened.name.lower())[0] is opened:
                 await self._files.copies.mark(opened.name, opened.group_id, path)
 
     def renew_set_back(self) -> None:
-        """Open the instances again, under new ids, of which a receiver has turned out to have more than they have."""
+        """Reopen, under a new id, each instance that has turned out to be an old copy.
+
+        That shows when a receiver has more of the instance's writes than the instance itself.
+        """
         for each in self._databases.open_databases():
             lineage = each.replication.lineage
             if lineage.is_set_back and each.database.directory is not None and not self._databases.has_turn(each.name):
@@ -178,7 +194,7 @@ class Instances:
     async def finish_deletion(self, key: str, database: Database | None = None) -> None:
         """Remove the files of a deleted instance, if there is one, and take this node off the note.
 
-        database: the instance, if it was open until now.
+        Pass `database` if the instance was open until now.
         """
         name = self._state.files.deleted_here(key)
         if name is not None:
@@ -187,7 +203,10 @@ class Instances:
             await self._state.files.removed(name)
 
     async def _remove_deleted(self, name: str, database: Database | None) -> None:
-        """Remove the files of a deleted instance, unless they hold what was to be elsewhere and is not."""
+        """Remove the files of a deleted instance, unless they hold writes that were not handed over.
+
+        Files that cannot be read may hold such writes, so they are renamed and kept.
+        """
         covered = self._state.files.covered(name)
         if covered is None or not await self._files.has_more(name, covered):
             self._kept.discard(name)
@@ -227,8 +246,8 @@ class Instances:
     async def open_all(self, on_demand: bool = False) -> None:
         """Finish what the last run left half done, then open every database that is not disabled.
 
-        A database that cannot be opened does not stop the others: it answers 503 with the reason.
-        on_demand: of many databases, only those that stay loaded are opened.
+        A database that cannot be opened does not stop the others, and its requests get a 503 with the reason. If
+        `on_demand` is set and there are many databases, only those that must stay loaded are opened.
         """
         _, deleting = self._state.files.unfinished()
         for name in deleting:
@@ -258,7 +277,7 @@ class Instances:
         await asyncio.gather(*(open_one(name) for name in names if name.lower() not in self._databases.unloaded))
 
     def look_at_notes(self) -> None:
-        """Repeat the changes of notes that the cluster did not take, for want of a leader."""
+        """Retry the updates of notes that failed because the cluster had no leader."""
         if not self._state.leader_tag or self._databases.is_closing:
             return
         self._unfollowed = set(filter(self._is_due, self._unfollowed))

@@ -1,7 +1,10 @@
-"""The keys of encrypted databases in a cluster: taken from operators, and brought to the nodes that need them.
+"""Receives the keys of encrypted databases from operators, and distributes them to the nodes that need them.
 
-A key never enters the cluster's log. All instances of a database have the same key, so any of them can continue its
-backups. Every node holds the cluster's state, with values and definitions of all databases, and so needs a master key.
+A key never enters the cluster's log, but is sent directly from node to node. To find out who has which key, nodes
+exchange *check values*, which identify a key without revealing it.
+
+All instances of a database have the same key, so any of them can continue its backups. Every node holds the cluster's
+state, with the values and definitions of all databases, and therefore needs a master key.
 """
 
 from __future__ import annotations
@@ -51,7 +54,7 @@ class DatabaseKeys:
     # ------------------------------------------------------------ this node
 
     def ring(self) -> KeyRing:
-        """Raises: InvalidArgument when this node cannot hold encrypted databases."""
+        """Return this node's key ring. Raises InvalidArgument if this node cannot hold encrypted databases."""
         if self._state.tls is None:
             raise InvalidArgument("an encrypted database needs a secured server. Set Security.Certificate.Path.")
         if self._databases.files.ring is None:
@@ -87,13 +90,16 @@ class DatabaseKeys:
                 await self._instances.open(name)
 
     async def keep(self, name: str, key: Key) -> None:
-        """Store a key, unless it would lock out files. For who holds the turn of the name. Raises: WrongKey."""
+        """Store a key. Raises WrongKey if existing files of that name cannot be opened with it.
+
+        The caller must hold the turn of the name.
+        """
         for path in self._databases.files.folders_named(name):
             await asyncio.to_thread(_try_key, path, key)
         await asyncio.to_thread(self.ring().put, name, key)
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """Another node asks about a key, brings one, or has it sent to others."""
+        """Open the channel on which another node asks for a check value, delivers a key, or has it sent to others."""
         return serve_question(partial(self._answer, hello), self._tasks, "a request for a key", error_field="error")
 
     async def _answer(self, hello: dict[str, Any]) -> dict[str, Any]:
@@ -107,7 +113,10 @@ class DatabaseKeys:
     # ------------------------------------------------------------ the cluster
 
     async def distribute(self, name: str, key: Key, tags: Sequence[str], overwrite: bool = False) -> None:
-        """Raises: InvalidArgument, Unavailable; the nodes before the one that is named have the key then."""
+        """Send a key to the nodes `tags`, one after the other.
+
+        Raises InvalidArgument or Unavailable if a node fails. The nodes before it then already have the key.
+        """
         self.ring()
         for tag in tags:
             if tag != self._state.node_tag and tag not in topology.nodes(self._state.topology):
@@ -116,7 +125,10 @@ class DatabaseKeys:
             await self._ask(tag, {"database": name, "key": key.text(), "overwrite": overwrite})
 
     async def placed(self, record: Record, replication_factor: int) -> Record:
-        """The record of a new encrypted database, with nodes that have its key by now. Raises: as `supply`."""
+        """Choose the nodes of a new encrypted database, supply them with its key, and return the record with them.
+
+        Nodes that already have the key are preferred. Raises the same errors as `supply`.
+        """
         name, asked, records = record["DatabaseName"], Topology.of_record(record), self._state.records
         self.ring()
         database_topology.check_stays(asked)
@@ -133,7 +145,12 @@ class DatabaseKeys:
         return database_topology.in_record(record, database_topology.with_members(asked, members))
 
     async def supply(self, name: str, tags: Sequence[str], survey: Survey) -> None:
-        """Have this node, or else one of these, send the key to those without. Raises: InvalidArgument, Unavailable."""
+        """Make sure that all the nodes `tags` have the key of a database.
+
+        The key is sent by this node if it has the key, and otherwise by one of those nodes. Raises Unavailable if a
+        node has not responded to the survey, WrongKey if the keys differ or nobody has one, and InvalidArgument if a
+        node refuses.
+        """
         if silent := [tag for tag in tags if tag not in survey]:
             raise Unavailable(f"node {silent[0]} does not respond, so it cannot get the key of database '{name}'")
         key, lacking = self.ring().get(name), [tag for tag in tags if not survey[tag]]
@@ -148,7 +165,7 @@ class DatabaseKeys:
             raise no_key(name, lacking[0])
 
     async def survey(self, name: str) -> Survey:
-        """Ask all nodes. Raises: InvalidArgument when one has no master key."""
+        """Ask all nodes for the check value of a database's key. Raises InvalidArgument if one has no master key."""
         found: Survey = {self._state.node_tag: check_value(self.ring().get(name))}
         tags = [tag for tag in topology.nodes(self._state.topology) if tag not in found]
         answers = await asyncio.gather(*(self._ask(tag, {"database": name}) for tag in tags), return_exceptions=True)
@@ -160,11 +177,12 @@ class DatabaseKeys:
         return found
 
     async def admit(self, url: str) -> None:
-        """Before a node joins. Raises: InvalidArgument when it lacks a master key that it would need."""
+        """Check a node that is about to join. Raises InvalidArgument if it needs a master key and has none."""
         if self._any_is_encrypted():
             _checked(await ask_node(url, OPERATION, {"database": ""}, self._state.tls), url)
 
     async def _ask(self, tag: str, hello: dict[str, Any]) -> str:
+        """Send a request to a node, which may be this one, and return the check value of the key that it has then."""
         if tag == self._state.node_tag:
             try:
                 answer = await self._answer(hello)
@@ -183,7 +201,7 @@ def _checked(answer: dict[str, Any], node: str) -> str:
 
 
 def _try_key(path: Path, key: Key) -> None:
-    """Raises: WrongKey, StorageFailed."""
+    """Open a folder read-only to test a key. Raises WrongKey or StorageFailed."""
     try:
         with_our_errors(Env.open)(path, read_only=True, key=key).close()
     except WrongKey as error:

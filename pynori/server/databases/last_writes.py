@@ -1,7 +1,7 @@
 """Lets a node that is stopping send its last writes to the other instances of its databases.
 
-In a rolling restart, the node before it has just returned, and lacks what was written meanwhile. That node would
-otherwise serve without those writes for as long as this one is down.
+In a rolling restart, the previously restarted node has just returned, and lacks what was written while it was down. If
+this node stopped at once, that node would serve without those writes until this one is back.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ async def send_last_writes(databases: Iterable[OpenDatabase], state: ClusterStat
 
 
 def _behind(state: ClusterState, last_etags: Mapping[OpenDatabase, int]) -> list[tuple[str, str]]:
-    """Return the database and the node of each instance that can still get a write from here."""
+    """Return the database and node of each reachable instance that has not yet received these last etags."""
     away = state.away()
     return [
         (opened.name, node)

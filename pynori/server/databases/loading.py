@@ -1,9 +1,11 @@
 """Loads databases when they are asked for, and unloads those that nobody uses.
 
-A database goes when it has been idle for long enough, and sooner, the one used longest ago first, when too many are
-loaded or databases have too many of the open files. It never goes for the sake of connections, while a request for it
-is under way, a part of it is busy, or others count on it (`Instances.stays_loaded`). A client that leaves cuts neither
-a load nor an unload short.
+A database is unloaded when it has been idle for long enough. If too many databases are loaded, or they hold too many
+open files, the least recently used ones are unloaded sooner.
+
+A database is never unloaded to make room for connections. Nor is it unloaded while a request for it is running, one of
+its parts is busy, or others rely on it (`Instances.stays_loaded`). Loads and unloads run in tasks of their own, so a
+client that disconnects cannot interrupt them.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.process import open_files
 
 _RECENT_USE_MS = 5_000  # A database that was used within this time gives up its files only for another database.
-_CLOSING_S = 0.05  # in which the transport closes the sockets of aborted connections
+_CLOSING_S = 0.05  # The time that the transport gets to close the sockets of aborted connections.
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +34,7 @@ class UnloadRules:
     """When databases are unloaded."""
 
     idle_ms: int
-    loaded_max: int  # of those that may be unloaded
+    loaded_max: int  # The most that may be loaded, not counting those that must stay loaded.
 
 
 class Loading:
@@ -52,7 +54,10 @@ class Loading:
         self._running: set[asyncio.Task[None]] = set()
 
     async def load(self, name: str) -> None:
-        """Load a database if it is unloaded; `find` tells how that went. Raises: Overloaded for want of open files."""
+        """Load a database if it is unloaded. A failure to open it is reported by the next `find`.
+
+        Raises Overloaded if the process has too few file descriptors left.
+        """
         key = name.lower()
         if key in self._databases.unloaded:
             if key not in self._loads:
@@ -60,7 +65,10 @@ class Loading:
             await asyncio.shield(self._loads[key])
 
     async def make_room(self, name: str, file_count: int) -> None:
-        """Unload others for a new database and its indexes. Raises: Overloaded for want of open files."""
+        """Free `file_count` file descriptors for a database, by unloading others and closing idle connections.
+
+        Raises Overloaded if there are still too few.
+        """
         await asyncio.shield(self._start(self._unload_surplus(file_count)))
         if self.free_files(file_count):
             await asyncio.sleep(_CLOSING_S)
@@ -68,7 +76,10 @@ class Loading:
 
     @contextlib.asynccontextmanager
     async def borrowed(self, name: str) -> AsyncIterator[OpenDatabase]:
-        """A database for work of the server's own. If it is loaded for that alone, it goes again. Raises: as `find`."""
+        """Load a database for the server's own work, and keep it loaded during the `async with` block.
+
+        If it was loaded only for this, it counts as idle afterwards. Raises the same errors as `find`.
+        """
         key = name.lower()
         was_unloaded = key in self._databases.unloaded
         self._borrowed[key] += 1
@@ -88,7 +99,7 @@ class Loading:
             await self.look()
 
     async def look(self) -> None:
-        """Unload what is idle or too much, and load what has waited for open files."""
+        """Unload idle and surplus databases, and load those that have been waiting for file descriptors."""
         await asyncio.shield(self._start(self._unload_surplus(0)))
         for key in [key for key, each in self._databases.unloaded.items() if each.lacks_files]:
             if open_files.leave_free(limits.FILES_RESERVED_PERCENT, limits.FILES_PER_ENVIRONMENT):
@@ -118,7 +129,10 @@ class Loading:
             del self._loads[key]
 
     async def _unload_surplus(self, file_count: int) -> None:
-        """file_count: of a database that is about to open; 0: there is none."""
+        """Unload databases, the least recently used first, while they are idle or exceed a limit.
+
+        `file_count` is the number of files needed by a database that is about to open, or 0 if there is none.
+        """
         rules, databases = self.rules, self._databases
         if rules is None:
             return
@@ -152,7 +166,7 @@ class Loading:
         return not self._instances.stays_loaded(key) and key not in self._note_users()
 
     def _note_users(self) -> set[str]:
-        """The lower-case names of the databases in use. The idle time of those that clients use begins anew."""
+        """Return the lower-case names of the databases in use, and reset the idle time of those that clients use."""
         keys = {name.lower() for names in self.users for name in names()}
         for key in keys:
             opened, _ = self._databases.look_up(key)

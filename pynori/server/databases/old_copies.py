@@ -1,7 +1,8 @@
-"""What a database does with the verdict on its files: it takes a new id if others may know more of the present one.
+"""Checks whether an instance's files are an old copy, such as a restored disk image, and gives it a new id if so.
 
-An instance numbers its writes by etags under its id. Old files would use etags again that others have seen with other
-content. So each instance is checked before it is served, and later etags cannot hide the gap. It takes a new id if
+An instance numbers its writes with etags under its id. Old files would reuse etags that others have already seen with
+different content. Each instance is therefore checked before it is served, while new writes cannot yet hide the gap. Its
+*receivers* are the instances to which it replicates. It takes a new id if
 
 1. it is part of a detached copy of a node, and still has the id of its original;
 2. a link has found it to be set back while it was served;
@@ -9,8 +10,9 @@ content. So each instance is checked before it is served, and later etags cannot
 4. its files are not known to be current, and a receiver whose response is needed is silent; or
 5. a subscription or an ETL task has read more than the files have. This also holds on a single server.
 
-The folder is marked as current only after the check, so a restart repeats an unfinished one.
-`cluster/recovery/DESIGN.md` compares these rules with those of the other stores.
+A *mark* is a small file in the database's folder from which the next start judges the age of the files. It is written
+only after the check, so a restart repeats an unfinished check. `cluster/recovery/DESIGN.md` compares these rules with
+those of the other stores.
 """
 
 from __future__ import annotations
@@ -89,7 +91,10 @@ class OldCopies:
     # ------------------------------------------------------------ before the files are opened
 
     async def may_wait(self, name: str, path: Path | None) -> bool:
-        """Return whether `check` may wait for other nodes. They may be waiting for this one, so it has to listen."""
+        """Return whether `check` may have to wait for other nodes.
+
+        Those may be waiting for this node in turn, so the server must accept connections before such a check.
+        """
         if path is None or not self._has_other_instances(name):
             return False
         group = self._state.records.group_id(name)
@@ -100,14 +105,14 @@ class OldCopies:
         return age is FileAge.REBOOTED
 
     def _can_be_witnessed(self, name: str, group: str, evidence: Evidence) -> bool:
-        """Return whether a high-water mark is to be expected, and another instance can stand in for it."""
+        """Return whether the files should have a high-water mark, and another instance can vouch for them instead."""
         return evidence.mark.group == group and self._has_other_instances(name)
 
     async def was_forgotten(self, name: str, path: Path, is_new: bool) -> bool:
-        """Return whether this node made an instance after its files were copied, and has to make it again.
+        """Return whether this node's files were copied before it created this instance, so that it must do so again.
 
-        The folder is then missing, or is that of an earlier database of the same name, which is put aside.
-        `is_new` says that, according to the cluster's state, this node has yet to make the instance.
+        The folder is then missing, or belongs to an earlier database of the same name, in which case it is renamed.
+        `is_new` says that, according to the cluster's state, this node has yet to create the instance.
         """
         if not self._state.records.has(name) or not self._has_other_instances(name):
             return False
@@ -202,7 +207,7 @@ class OldCopies:
 
 
 async def begin_recovery(database: Database) -> None:
-    """Have an instance that was made again, see `was_forgotten`, fed like one that has taken a new id."""
+    """Have the other instances refill an instance that was created again (see `was_forgotten`)."""
     await Lineage(database).begin_recovery()
     _warn(database, "is newer than this node's files, and is catching up")
 

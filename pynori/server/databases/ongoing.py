@@ -1,8 +1,12 @@
-"""Ongoing tasks: what a database does for as long as its record says so. `TASK_TYPES` is the table of their types.
+"""Lists the types of ongoing tasks, and validates, finds and stores their definitions in a database's record.
 
-A definition stands in a list of the record and has TaskId, Name and Disabled; it may name a MentorNode and a connection
-string. One member of the database does the task (`responsible.py`). A new type is a row here, and a part of
-`OpenDatabase` that assigns a `Task` for each definition to the runner (`parts/runner.py`).
+An *ongoing task* is work that a database does for as long as its record defines it: external replication, backups or
+ETL. Each type has a row in `TASK_TYPES` and a list of definitions in the record. A definition has TaskId, Name and
+Disabled, and may name a MentorNode and a connection string. One member of the database runs the task
+(`responsible.py`).
+
+To add a type, add a row here, and a part of `OpenDatabase` that gives the runner (`parts/runner.py`) a `Task` for each
+definition.
 """
 
 from __future__ import annotations
@@ -44,7 +48,7 @@ class TaskType:
 
     name: str  # as clients name it
     list_name: str  # the field of the record that holds the definitions
-    path: str  # where clients define one, under `/admin/tasks/`; "": it has a route of its own
+    path: str  # The route under `/admin/tasks/` that defines a task, or "" if the type has its own route.
     body_field: str  # the field of that route's body that holds the definition
     string_types: tuple[str, ...]  # The types of connection string that a definition may name; empty if it names none.
     title: str  # The default name of a task. If it names a connection string, " to " and that name are appended.
@@ -52,9 +56,10 @@ class TaskType:
     # Given the record and a definition, returns the JSON fields that are specific to this type.
     shape: Callable[[Record, Mapping[str, Any]], dict[str, Any]]
     definitions: Callable[[Record], Sequence[TaskDefinition]]  # reads the tasks of this type from a record
-    checked: Callable[[dict[str, Any]], dict[str, Any]] = dict  # a definition as it is stored; raises to refuse it
+    # Validates a definition, and returns it as it is to be stored.
+    checked: Callable[[dict[str, Any]], dict[str, Any]] = dict
     count_limit: str = ""  # the name in `limits` of how many a database may have
-    checked_when_disabled: bool = True  # False: a record may bring anything, until the task is switched on
+    checked_when_disabled: bool = True  # If False, a disabled task in a client's record may be invalid.
 
 
 BACKUP = TaskType(
@@ -96,7 +101,7 @@ TASK_TYPES = (
 
 
 def task_type(name: str) -> TaskType:
-    """The type that clients name so. Raises: InvalidArgument."""
+    """Return the type of task that clients call by this name. Raises InvalidArgument for an unknown name."""
     for kind in TASK_TYPES:
         if kind.name == name:
             return kind
@@ -110,7 +115,7 @@ def tasks_of(record: Record, kind: TaskType) -> Sequence[TaskDefinition]:
 
 
 def find_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> TaskDefinition | None:
-    """The definition of a task as it stands in the record, by its name if one is given, else by its id."""
+    """Return a task's definition, found by `name` if one is given and otherwise by its id, or None."""
     tasks = tasks_of(record, kind)
     if name:
         return next((task for task in tasks if task.stored_name == name), None)
@@ -127,7 +132,10 @@ def known_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> 
 
 
 def own_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> TaskDefinition:
-    """As `known_task`, for a change. Raises: InvalidArgument also for the copy of a server-wide task."""
+    """Return the definition of a task that is about to be changed.
+
+    Raises InvalidArgument if there is none, or if it is the database's copy of a server-wide task.
+    """
     task = known_task(record, kind, task_id, name)
     if task.stored.get(backups.ORIGIN):
         raise InvalidArgument(f"'{task.name}' is a server-wide task. Change it there, or exclude this database.")
@@ -138,8 +146,6 @@ def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
     """Validate a client's definition, and fill in TaskId (0 for a new task), Name and Disabled.
 
     Raises InvalidArgument.
-
-    Raises: InvalidArgument.
     """
     given = typed(
         given, TaskId=NUMBER, Name=TEXT, Disabled=SWITCH, ConnectionStringName=TEXT, Database=TEXT, MentorNode=TEXT,
@@ -190,9 +196,9 @@ def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: 
 
 
 def checked_tasks(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The lists of tasks in a record that a client gives, with the ids and names that are missing.
+    """Validate the lists of tasks in a client's record, and return them with missing ids and names filled in.
 
-    Raises: InvalidArgument.
+    Copies of server-wide tasks are dropped. Raises InvalidArgument.
     """
     lists: dict[str, Any] = {}
     for kind in TASK_TYPES:

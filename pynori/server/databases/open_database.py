@@ -1,6 +1,12 @@
 """One database of this node that serves requests: its files, and the parts that live as long as these are open.
 
-A new part is a subclass of `Part`, and one line in `parts/assembly.py`; if it needs the cluster, in `OpenDatabase`.
+A *part* is one feature of an open database, such as its indexes or its replication. `OpenDatabase` creates the parts,
+passes each change of the record on to them, collects their problems, and closes them in reverse order. A new part is a
+subclass of `Part`. It is added in `parts/assembly.py`, or in `OpenDatabase` if it needs the cluster.
+
+An instance that is being removed from its node is *retired*: it refuses requests, but still replicates. It is *sealed*
+once no earlier request can write to it any more. An instance on disk is sealed by reopening it. One in memory cannot be
+reopened, so it refuses further writes instead.
 """
 
 from __future__ import annotations
@@ -56,7 +62,7 @@ class UnloadedDatabase:
     statistics: DatabaseStatistics | None = None
     problems: list[Problem] = field(default_factory=list)
     remembered: dict[type[Part], Any] = field(default_factory=dict)
-    lacks_files: bool = False  # it should be open, and is loaded as soon as the process has the open files
+    lacks_files: bool = False  # It should be open, and is loaded as soon as there are enough file descriptors.
 
 
 class OpenDatabase:
@@ -79,7 +85,7 @@ class OpenDatabase:
         # An empty write that a retired in-memory instance submits last. When it is done, all earlier writes are too.
         self._last_write: asyncio.Future[Any] | None = None
         self._state = state
-        self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
+        self.running_queries = RunningQueries()  # A query ends when the snapshots that it reads are closed.
         self.deleted_ranges = DeletedRanges(database, clock)
         self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
         self._parts = parts = Parts(database, ClusterHost(database, state, clock))
@@ -134,7 +140,7 @@ class OpenDatabase:
         A part that fails keeps its old settings, and is reported as a problem.
         """
         record = self._state.records.get(self.name)
-        # The record of a later database of the same name is nothing to this one, which is about to be closed.
+        # Ignore the record of a later database of the same name. This one is about to be closed.
         if record is None or group_id(record) != self.group_id:
             return
         self.is_retired = Topology.of_record(record).is_retired(self._state.node_tag)
@@ -152,7 +158,8 @@ class OpenDatabase:
                 self._unfollowed.append(Problem(f"record/{type(part).__name__}", why))
                 log.error("databases", f"database {self.name}: {why}", error=error, db=self.name)
         if self._unfollowed:
-            self.database.tombstones.hold(UNFOLLOWED, 0)  # nobody knows who has yet to hear of deletions
+            # Keep all tombstones, because it is unknown which readers still need them.
+            self.database.tombstones.hold(UNFOLLOWED, 0)
         else:
             self.database.tombstones.release(UNFOLLOWED)
 

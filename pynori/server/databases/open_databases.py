@@ -1,7 +1,9 @@
-"""The databases of this node that are open: found by name, opened, closed, and opened again after a failed sync.
+"""The registry of this node's open databases: finds them by name, opens and closes them, and restarts failed ones.
 
-`find` is a lookup, and never waits: it refuses a database that is unloaded, which `loading.py` then loads. Whoever
-opens, closes or changes a database of some name takes the turn of that name first.
+`find` is a plain lookup and never waits. For a database that is unloaded it raises DatabaseNotLoaded, and `loading.py`
+then loads it.
+
+Each name has a lock, called its *turn*. Whoever opens, closes or changes a database must take its turn first.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ class OpenDatabases:
         self, files: DatabaseFiles, state: ClusterState, clock: Clock, tenants: Tenants, etl_folders: Folders
     ) -> None:
         self.files = files
-        self.is_closing = False  # the server is: nothing is opened any more
+        self.is_closing = False  # The server is stopping, so nothing is opened any more.
         # By lower-case name, from the beginning of an unload to the end of the next load.
         self.unloaded: dict[str, UnloadedDatabase] = {}
         self.tenants = tenants
@@ -85,10 +87,10 @@ class OpenDatabases:
     # ------------------------------------------------------------ reading
 
     def find(self, name: str) -> OpenDatabase:
-        """The open database of this name, whatever its case.
+        """Return the open database of this name, which is case-insensitive.
 
-        Raises: DatabaseDoesNotExist, DatabaseDisabled, DatabaseNotLoaded, DatabaseLoadFailure (all 503);
-        DatabaseNotRelevant.
+        Raises DatabaseDoesNotExist, DatabaseDisabled, DatabaseNotLoaded or DatabaseLoadFailure, which all give a 503,
+        or DatabaseNotRelevant if this node does not serve the database.
         """
         found = self._open.get(name.lower())
         if found is not None:
@@ -129,7 +131,10 @@ class OpenDatabases:
         return list(self._open.values())
 
     def look_up(self, key: str) -> tuple[OpenDatabase | None, PynoriError | None]:
-        """The open database of a lower-case name, or why it failed to open; neither: unloaded, or on its way."""
+        """Return the open database with this lower-case name, and the error with which it failed to open.
+
+        Both are None if it is unloaded, is being opened, or is not on this node.
+        """
         return self._open.get(key), self._failures.get(key)
 
     def failures(self) -> dict[str, str]:
@@ -147,7 +152,7 @@ class OpenDatabases:
     # ------------------------------------------------------------ opening and closing, one at a time for each name
 
     def turn(self, name: str) -> asyncio.Lock:
-        """Held by whoever opens, closes, makes or removes the database of this name."""
+        """Return the lock that must be held to open, close, create or remove the database of this name."""
         return self._turns.setdefault(name.lower(), asyncio.Lock())
 
     def has_turn(self, name: str) -> bool:
@@ -156,9 +161,9 @@ class OpenDatabases:
         return turn is not None and turn.locked()
 
     async def open(self, name: str, may_make: bool = False) -> None:
-        """Open the database of a record and serve it; if that fails, keep the reason for those who ask for it.
+        """Open a database and serve it. If that fails, keep the error for later requests instead of raising it.
 
-        may_make: it is new, so its files may be missing, and are made then.
+        If `may_make` is set, the database is new, and missing files are created.
         """
         record = self._state.records.get(name)
         if record is None:
@@ -177,7 +182,7 @@ class OpenDatabases:
         await self.admit(await self.assemble(name, database))
 
     async def assemble(self, name: str, database: Database) -> OpenDatabase:
-        """Open its parts. Nobody finds it yet, and its tasks and rules stand still."""
+        """Create and open the parts of a database. Requests cannot find it yet, and its tasks do not run."""
         record = self._state.records.get(name)
         try:
             if record is None:
@@ -195,7 +200,7 @@ class OpenDatabases:
         return opened
 
     async def admit(self, opened: OpenDatabase) -> None:
-        """Let requests find it."""
+        """Let requests find an assembled database, and start its tasks."""
         name = opened.name
         unloaded = self.unloaded.pop(name.lower(), None)
         if unloaded is not None:
@@ -236,7 +241,10 @@ class OpenDatabases:
         return self.unloaded.setdefault(name.lower(), UnloadedDatabase(self._state.records.group_id(name)))
 
     def withdraw(self, opened: OpenDatabase) -> None:
-        """Let new requests wait until a database is opened again, which then goes on with what it remembers."""
+        """Mark a database as unloaded without closing it, and save the state that its parts want to remember.
+
+        New requests wait until it has been opened again.
+        """
         key = opened.name.lower()
         self.unloaded[key] = opened.remember()
         self._open.pop(key, None)
@@ -268,6 +276,7 @@ class OpenDatabases:
                         await self._restart(each, failure)
 
     def stopped_by_full_disk(self) -> list[str]:
+        """Return the lower-case names of the databases that have failed for lack of disk space."""
         return [key for key, error in self._failures.items() if lacks_space(error)]
 
     async def _restart(self, each: OpenDatabase, failure: PynoriError) -> None:

@@ -1,4 +1,8 @@
-"""The positions in a database's item stream that the cluster's state keeps, outside the database's folder."""
+"""Detects old files by comparing a database with the positions of its subscriptions and ETL tasks.
+
+The cluster's state keeps those positions outside the database's folder. If one is beyond the database's last etag, the
+folder must have been replaced by an older copy.
+"""
 
 from __future__ import annotations
 
@@ -13,13 +17,15 @@ from pynori.server.tasks.subscriptions import ClusterSubscriptions
 
 
 def reader_ahead_of(database: Database, state: ClusterState) -> str:
-    """Return a subscription or ETL task that has read more of an instance than the instance has; "": none has."""
+    """Return the title of a subscription or ETL task that has read beyond an instance's last etag, or ""."""
     readers = _read_etags(state, database.name)
     return next((title for title, etags in readers if etags.get(database.id, 0) > database.last_etag), "")
 
 
 def _read_etags(state: ClusterState, name: str) -> Iterator[tuple[str, dict[str, int]]]:
-    # A client may give a subscription any vector for another member. What members have of each other, they tell.
+    """Yield the title of each subscription and ETL task, with the last etag that it has read of each instance."""
+    # A client can set a subscription's vector to anything, so with several instances only the etags that were really
+    # read count. The instances report themselves what they have received from each other.
     has_members = len(state.records.instances(name)) > 1
     for entry in ClusterSubscriptions(state, name).all():
         yield (

@@ -1,8 +1,10 @@
-"""Asks the receivers of an instance how far they have its writes, before the instance is served.
+"""Asks the receivers of an instance how many of its writes they have, before the instance is served.
 
-The *receivers* are the other instances of its group, or without any, the targets of its replication tasks. One that has
-a later etag of the instance's id than the instance itself proves that the files are old. Who is asked, and for how
-long, depends on the age of the files: see the table in `cluster/recovery/DESIGN.md`.
+The *receivers* are the other instances of its group or, if there are none, the targets of its replication tasks. A
+receiver that has a later etag of the instance's id than the instance itself proves that the files are an old copy.
+
+Who is asked, and for how long, depends on the `FileAge`, which is what this node could tell about the files by itself.
+See the table in `cluster/recovery/DESIGN.md`.
 """
 
 from __future__ import annotations
@@ -55,7 +57,10 @@ class Receivers:
         return [external_replication.destination_of(record, task) for task in tasks if not task.is_disabled]
 
     def tell_position(self, hello: dict[str, Any]) -> Channel | None:
-        """Respond for an instance that is asking too, or return None. Two that start together need each other."""
+        """Answer another node's question on behalf of an instance that is itself still asking, or return None.
+
+        Without this, two instances that start together would wait for each other.
+        """
         database = self._asking.get(str(hello.get("group")))
         if database is None or not hello.get("asks"):
             return None

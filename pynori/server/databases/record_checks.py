@@ -1,4 +1,8 @@
-"""Checks a database's record, and its parts, as a client gives them. The checks raise InvalidArgument."""
+"""Validates a database's record, or a part of one, as a client sends it.
+
+Each `checked_*` function returns the value as it is to be stored, or raises InvalidArgument. Features of RavenDB that
+this server lacks are refused, so that no application relies on them in vain.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ from pynori.server.base.bodies import (
 from pynori.server.parts.tenants.settings import check_limits
 from pynori.sharding.balancing import checked_balancing
 
-# Fields of a record that switch on what the server would not do: lists of tasks.
+# The record's lists of tasks that this server does not support, each with the name of the feature.
 MISSING_TASKS = {
     **dict.fromkeys(("SinkPullReplications", "HubPullReplications"), "pull replication"),
     "ElasticSearchEtls": "ETL to Elasticsearch",
@@ -39,7 +43,7 @@ MISSING_TASKS = {
     "EmbeddingsGenerations": "tasks that generate embeddings",
     "GenAis": "GenAI tasks",
 }
-# Settings of a database that an application would rely on in vain: the values that ask for something, and for what.
+# Settings that this server does not support: the values that would enable the feature, and the feature's name.
 MISSING_SETTINGS = {
     "indexing.auto.archiveddataprocessingbehavior": (
         ("includearchived", "archivedonly"),
@@ -61,7 +65,7 @@ RECORD_TYPES = {
 
 
 def checked_record(given: Mapping[str, Any]) -> Record:
-    """The record of a new database, but for its tasks. Also raises CompilationError, for one of its indexes."""
+    """Validate the record of a new database, except for its tasks. A bad index raises CompilationError."""
     record = _typed_record({field: each for field, each in given.items() if field not in (RESTORING_ON, RESTORED_AT)})
     _refuse_missing_features(record)
     check_separator(record.get("Client") or {})
@@ -71,7 +75,7 @@ def checked_record(given: Mapping[str, Any]) -> Record:
 
 
 def why_failed(stored: Record, error: Exception) -> str:
-    """The cause of an unexpected error in using a stored record: its field of a wrong type, if it has one."""
+    """Explain an unexpected error in using a stored record: name an invalid field if it has one, else the error."""
     try:
         _typed_record(stored)
     except InvalidArgument as wrong:
@@ -123,7 +127,7 @@ def _is_on(configuration: Mapping[str, Any] | None) -> bool:
 
 
 def checked_topology(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The nodes of a database, and how the cluster may change them."""
+    """Validate the types of a topology's fields that say how the cluster may change the database's nodes."""
     return typed(
         given, DynamicNodesDistribution=SWITCH, ReplicationFactor=NUMBER, PredefinedMentors=NAMED_TEXTS,
         DemotionReasons=NAMED_TEXTS, PromotablesStatus=NAMED_TEXTS,
@@ -131,7 +135,7 @@ def checked_topology(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def checked_settings(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The settings of a database, with numbers and switches as texts."""
+    """Validate the settings of a database, and return them with numbers and booleans converted to strings."""
     for name, value in given.items():
         if isinstance(value, dict | list):
             raise InvalidArgument(f"the setting '{name[:100]}' must be a string, a number, true or false")
@@ -143,7 +147,7 @@ def checked_settings(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def checked_client(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The configuration that clients fetch. One that they cannot read would stop them all."""
+    """Validate the configuration that clients fetch. One that they cannot parse would stop them all."""
     client = typed(
         given, Disabled=SWITCH, Etag=NUMBER, MaxNumberOfRequestsPerSession=NUMBER, LoadBalancerContextSeed=NUMBER,
         IdentityPartsSeparator=TEXT,
@@ -170,7 +174,7 @@ def check_separator(client: Mapping[str, Any]) -> None:
 
 
 def checked_conflict_rules(given: Mapping[str, Any]) -> dict[str, Any]:
-    """The rules that resolve conflicts; their scripts are not compiled."""
+    """Validate the types in the rules that resolve conflicts, without compiling their scripts."""
     rules = typed(given, ResolveByCollection=NAMED_OBJECTS, ResolveToLatest=SWITCH, AuthoritativeNode=TEXT)
     for each in (rules.get("ResolveByCollection") or {}).values():
         typed(each, Script=TEXT)
@@ -178,5 +182,5 @@ def checked_conflict_rules(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def checked_connection_string(given: Mapping[str, Any]) -> dict[str, Any]:
-    """A connection string of the type Raven."""
+    """Validate a connection string of the type Raven."""
     return typed(given, Name=TEXT, Database=TEXT, TopologyDiscoveryUrls=TEXTS)

@@ -1,7 +1,13 @@
-"""Takes databases off nodes and onto others: replacing a lost node, draining one, and spreading the instances.
+"""Implements the operator's commands that move databases between nodes.
 
-Each function only records goals in the cluster's state; replication and the supervisor then do the work. So a call that
-was interrupted is finished by calling it again.
+- `spread` gives each database its replication factor and balances the instances, optionally emptying one node.
+- `replace_node` removes a lost node, adds a new one, and gives that the missing copies.
+- `drain` has a node give up its clients and tasks for maintenance, while it keeps its data.
+
+Each function only records goals in the cluster's state, and replication and the supervisor then do the work. An
+interrupted call is therefore finished by calling it again.
+
+The *shards* that have numbers and replicas in this module are those of the key-value service.
 """
 
 from __future__ import annotations
@@ -29,27 +35,33 @@ from pynori.server.databases.removal import for_databases
 
 
 class Move(NamedTuple):
+    """A new instance of a database on the node `target`, which replaces the one on the node `source`."""
+
     database: str
-    source: str  # "": a missing copy is made
+    source: str  # "" if the move adds a missing copy and replaces none.
     target: str
 
 
 class Plan(NamedTuple):
+    """What a command does or, in a dry run, would do."""
+
     moves: list[Move]
     blocked: dict[str, str]  # by database, why its copies make no progress
-    empty_shards: Sequence[int] = ()  # no replica of them is left
-    losses: Sequence[str] = ()  # of databases and shards, in words
-    moving_shards: Sequence[int] = ()  # among the empty ones: the copy on another node may have been complete
+    empty_shards: Sequence[int] = ()  # The key-value shards of which no replica is left.
+    losses: Sequence[str] = ()  # Descriptions of the data that databases and shards lose.
+    # Those empty shards that were being moved, so another node may have a complete copy.
+    moving_shards: Sequence[int] = ()
 
 
 def plan_spread(
     topologies: Mapping[str, Topology], targets: Sequence[str], emptied: str = "",
     zones: Mapping[str, str] | None = None,
 ) -> list[Move]:  # fmt: skip
-    """Moves that give each database its replication factor, and then each of the `targets` as many as the others.
+    """Return moves that give each database its replication factor, and then balance the load of the `targets`.
 
-    emptied: a node, not among the targets, that gives up every instance which another one can take.
-    zones: by tag. A new instance goes to a zone without one, and no move for the balance takes a zone from a database.
+    `emptied` is a node, not among the targets, that gives up every instance which another node can take. `zones` maps
+    tags to zones. A new instance preferably goes to a zone that has none, and a move that only serves the balance never
+    reduces the number of a database's zones.
     """
     held = {name: set(each.instances) - set(each.moves) for name, each in topologies.items()}
     load = Counter(tag for tags in held.values() for tag in tags)
@@ -255,13 +267,13 @@ def _tag_at(state: ClusterState, url: str) -> str:
 
 
 def _mentor(state: ClusterState, name: str) -> str | None:
-    """A member that responds, if the usual choice could fall on one that does not."""
+    """Return a reachable member to fill a new instance, or None to use the default if all members are reachable."""
     members, away = state.records.topology(name).members, set(state.away())
     return next((tag for tag in members if tag not in away), None) if away.intersection(members) else None
 
 
 def _blocked(state: ClusterState, moves: list[Move]) -> dict[str, str]:
-    """Of the databases that have one of these moves, or an earlier one."""
+    """Return why copies cannot progress, by database, for those with one of these moves or an unfinished one."""
     moved, away, found = {each.database for each in moves}, set(state.away()), {}
     for name, each in _topologies(state).items():
         if name not in moved and not each.promotables:
@@ -303,7 +315,7 @@ async def drain(state: ClusterState, databases: Databases, tag: str, is_drained:
 
 
 def _topologies(state: ClusterState) -> dict[str, Topology]:
-    """By name as it is spelt. An instance that is being restored has nothing to hand on yet."""
+    """Return the topology of each database by name, except those being restored, which have nothing to copy yet."""
     records = state.records
     return {name: records.topology(name) for name in records.names() if not records.restoring_on(name)}
 
@@ -316,6 +328,7 @@ def _node(state: ClusterState, tag: str) -> topology.Node:
 
 
 def _require_level(state: ClusterState, feature: str) -> None:
+    """Raise an error unless this node is in a cluster whose nodes all support the maintenance commands."""
     state.require_upgraded(feature, Feature.MAINTENANCE)
     if not state.topology_id:
         raise NodesNotReachable("this node is not a member of a cluster yet")

@@ -1,7 +1,14 @@
-"""Takes instances out of their groups without losing writes: the one way for every command that removes an instance.
+"""Removes instances from their groups without losing writes. Every command that removes an instance uses this.
 
-`cluster/model/hand_over.py` decides each step, and this module asks the nodes and proposes the steps. Any node can do
-so. If it stops halfway, the supervisor finishes the removal of an instance that is retired by then.
+The procedure is called a *hand-over*. The instance is first *retired*, so that it refuses requests but still
+replicates. It is deleted once another instance has all of its writes. If that does not happen in time, the retirement
+is undone, unless the removal is forced.
+
+`cluster/model/hand_over.py` decides each step from a *survey*, which is a report from each node of the database
+(`copy_reports.py`). This module takes the surveys and proposes the steps to the cluster. Any node can do so. If it
+stops halfway, the supervisor finishes the removal of an instance that is already retired.
+
+The parameter `silent` names nodes that are not to be asked.
 """
 
 from __future__ import annotations
@@ -37,7 +44,7 @@ from pynori.server.databases.open_databases import OpenDatabases
 T = TypeVar("T")
 FORCED_HAND_OVER_MS = 2_000  # even a forced removal saves what can be sent quickly
 LOOK_MS_MIN = 10  # the pause between two surveys doubles from this up to REPLICATION_NEWS_MS
-DATABASES_AT_ONCE = 16  # of a node that leaves
+DATABASES_AT_ONCE = 16  # How many databases of a leaving node are handled concurrently.
 
 
 class Removal:
@@ -117,7 +124,10 @@ class Removal:
     def _next_step(
         self, survey: Survey, tag: str, terms: Terms, sampled: str | None, is_late: bool
     ) -> Wait | Retire | Delete:
-        """A refusal must not rest on a topology that has changed while the nodes were asked."""
+        """Return the next step of a hand-over. `sampled` is the instance's change vector as it was first reported.
+
+        Raises RaftConcurrency if the topology changed during the survey, since a refusal must not rest on an old one.
+        """
         if self._state.records.topology(survey.name).stamp != survey.topology.stamp:
             raise RaftConcurrency(f"the topology of database '{survey.name}' has changed")
         return next_step(survey, tag, terms, sampled, is_late)
@@ -170,10 +180,10 @@ class Removal:
     # ------------------------------------------------------------ all instances of a node
 
     async def vacate(self, tag: str, terms: Terms, silent: frozenset[str], is_dry_run: bool) -> dict[str, str]:
-        """Take a node out of all groups, and return what is lost by database. Its files and the factors stay.
+        """Remove a node from all groups, and return what is lost, by database. Files and replication factors are kept.
 
-        Nothing changes if one of the databases would refuse. With `terms.force`, an instance that no other can stand in
-        for is named among the losses and left in its group: it goes with the node.
+        Nothing changes if the removal from any database would be refused. With `terms.force`, an instance that no other
+        can replace is listed among the losses and left in its group, where it disappears together with the node.
         """
         terms = replace(terms, keeps_files=True, keeps_factor=True)
         records = self._state.records

@@ -11,7 +11,11 @@ from pynori.server.databases.databases import Databases
 
 
 async def repair(state: ClusterState, databases: Databases, name: str, force: bool) -> tuple[str, str]:
-    """Delete the files here and begin the copy. Return its source and the writes given up. Raises: OperationFailed."""
+    """Delete this node's instance of a database, and start copying it again from another member.
+
+    Returns the tag of that member, and a description of the writes that were given up, or "". Raises OperationFailed if
+    no other member has a sound copy, or the hand-over or the new copy fails.
+    """
     await state.driver.read_barrier()
     tag, records = state.node_tag, state.records
     if not records.is_here(name):
@@ -24,7 +28,7 @@ async def repair(state: ClusterState, databases: Databases, name: str, force: bo
             f"no other member has a sound copy of {describe_group(name)} open. "
             "Start one, restore a backup, or run pynori salvage."
         )
-    # A lock against deletion is about the data, which stays.
+    # The lock mode against deletion is not checked: it protects the data, which stays on the other members.
     loss = await databases.removal.remove(name, tag, Terms(keeps_factor=True, force=force))
     try:
         await databases.add_instance(name, tag, None, mentors=sound)

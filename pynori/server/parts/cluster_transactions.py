@@ -1,12 +1,19 @@
-"""Applies cluster-wide transactions to a database: in the order of their raft indexes, each once, all or nothing.
+"""Applies cluster-wide transactions to a database: in the order of their raft indexes, once each, and atomically.
 
-The cluster's state keeps a transaction until all instances have applied it. The database writes the raft index of the
-last one together with its documents, so neither a restart nor a second look applies it again. Small transactions that
-wait, and have no document in common, share a commit.
+A cluster-wide transaction is first committed to the Raft log. The cluster's state then keeps it until all instances of
+the database have applied it. An instance stores the raft index of the last applied transaction in the same commit as
+the documents, so no transaction is applied twice, even after a restart. Small waiting transactions that have no
+document in common share one commit.
 
-Every instance gives a document the same change vector and time, so it has the same bytes everywhere, and the instances
-do not send it to each other. The number in the vector grows with each document command. It shows when a version that
-another instance sent is newer than a command, which then leaves the document as it is.
+Every instance gives a document the same change vector and timestamp. The document thus has the same bytes everywhere,
+and the instances need not replicate it to each other.
+
+The puts and deletes of all transactions, called *document commands*, are numbered consecutively. The number is stored
+in the `RAFT:` entry of the change vector. If replication has already brought a version with the same or a higher
+number, the command is skipped, and its result is a `Seen`.
+
+A *guard* is a compare-exchange value that belongs to a document, and that a transaction checks to detect concurrent
+changes.
 """
 
 from __future__ import annotations
@@ -44,7 +51,8 @@ from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
 
-SHARD_RESULTS_KEPT_S = 10  # for the node that has proposed a transaction, which asks each shard
+# How long a shard keeps a transaction's results, which the proposing node fetches from each shard.
+SHARD_RESULTS_KEPT_S = 10
 
 Outcome = tuple[int, list["CommandResult | Seen"]]  # the raft index of a transaction, and the results of its commands
 
@@ -62,20 +70,22 @@ class ClusterTransactions(Part):
         self._applied = database.position(POSITION)
         self._reported = self._applied
         self._waiting = 0  # callers of `run`
-        self._runs: dict[asyncio.Future[Outcome], asyncio.Task[None]] = {}  # their tasks; the loop holds tasks weakly
-        self._caught_up: asyncio.Event | None = None  # while one of them applies transactions; set when it has ended
+        # The tasks of those callers. They are kept here because the event loop holds tasks only weakly.
+        self._runs: dict[asyncio.Future[Outcome], asyncio.Task[None]] = {}
+        # Exists while a caller applies transactions, and is set when it has finished.
+        self._caught_up: asyncio.Event | None = None
         self._results: dict[int, list[CommandResult | Seen]] = {}  # by raft index, while there are callers of `run`
-        self._failure = ""  # why they cannot be applied; a retry is waiting
+        self._failure = ""  # Why transactions cannot be applied, or "". While it is set, a retry is pending.
         self._is_due = self._is_closed = False
         self._is_reporting = False
         self._tasks = Tasks()
         database.tombstones.settle = self._settle_tombstones
 
     async def run(self, proposal: Awaitable[int]) -> Outcome:
-        """Apply the transaction that is being proposed; returns its raft index and a result for each of its commands.
+        """Wait for a proposed transaction, apply it, and return its raft index and the results of its commands.
 
-        proposal: gives the raft index once the cluster has agreed. The work outlasts a cancelled caller, or else
-        the next one would apply this transaction over what was written meanwhile.
+        `proposal` yields the raft index once the cluster has committed the transaction. The work continues even if the
+        caller is cancelled. Otherwise the next caller would apply this transaction over whatever was written meanwhile.
         """
         loop = asyncio.get_running_loop()
         outcome: asyncio.Future[Outcome] = loop.create_future()
@@ -131,15 +141,16 @@ class ClusterTransactions(Part):
         return self._results.pop(index, [])
 
     def seen(self, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
-        """The versions that documents have now, as results of a transaction that was applied before."""
+        """Return results for a transaction that was applied earlier, made from the documents' current versions."""
         vectors = self._present([each["id"] for each in documents])
         return [Seen(each["id"], each["document"] is None, vectors.get(each["id"], "")) for each in documents]
 
     @with_our_errors
     def own_results(self, index: int, results: list[CommandResult | Seen]) -> list[CommandResult | Seen]:
-        """Make the results that were read afterwards say only what the transaction at a raft index has done.
+        """Correct the `Seen` results so that they describe only what the transaction at raft index `index` did.
 
-        A client would take the change vector of a later version for its own. Any thread may call this.
+        Such results were read after the transaction, so they may hold the change vector of a later version, which the
+        client would mistake for that of its own write. Any thread may call this.
         """
         with contextlib.closing(self._database.snapshot()) as snapshot:
             return [
@@ -160,7 +171,7 @@ class ClusterTransactions(Part):
         A session needs such a guard's index to create the document again. The guard of a transaction that is not yet
         applied here is left out: its document only seems to be missing. Any thread may call this.
         """
-        applied = self._applied  # before the documents are read
+        applied = self._applied  # This must be read before the documents are.
         values, guards = self._state.compare_exchange, {}
         for id in ids:
             with contextlib.suppress(CompareExchangeKeyTooBig, DocumentConflict, UnicodeEncodeError):
@@ -177,7 +188,7 @@ class ClusterTransactions(Part):
         return guards
 
     def catch_up_soon(self) -> None:
-        """Apply what the cluster has agreed on, in a task. After a failure it tries again."""
+        """Start a background task that applies the committed transactions. A failure is retried."""
         if not self._is_due:
             self._is_due = True
             self._tasks.start(f"cluster-wide transactions of {self._name}", self._catch_up_later())
@@ -187,15 +198,20 @@ class ClusterTransactions(Part):
         await self.catch_up_at_start()
 
     async def catch_up_at_start(self) -> None:
-        """Apply what the last run of the server has left. After a failure it tries again."""
+        """Apply all pending transactions, such as those left from before a restart.
+
+        A failure is not raised, but retried in the background.
+        """
         with contextlib.suppress(PynoriError):
             await self.catch_up()
 
     async def _settle_tombstones(self) -> int:
-        """Apply all agreed transactions, and return an etag that was reached before; 0 if that is not possible now.
+        """Apply all committed transactions, and return the etag up to which tombstones may then be purged.
 
-        A tombstone from another instance may arrive before the transaction that put its document, even before this
-        node has heard of that. If it were purged, the transaction would bring the document back.
+        That is the last etag from before this call, or 0 if the transactions cannot be applied now.
+
+        A tombstone from another instance may arrive before the transaction that put its document, even before this node
+        has heard of that transaction. If the tombstone were purged, the transaction would bring the document back.
         """
         etag = self._database.last_etag
         try:
@@ -229,9 +245,10 @@ class ClusterTransactions(Part):
 
     @property
     def own(self) -> str:
-        """The vector of the message Own: from these counters on, the other instances need not send what is agreed on.
+        """The change vector for replication's *Own* message, which tells a sender what it need not send.
 
-        The cluster's state keeps those transactions until this instance has applied them.
+        The vector names the first document command that this instance has yet to apply. It will get that command and
+        all later ones from the cluster's state, which keeps each transaction until this instance has applied it.
         """
         return self.own_from(self.first_command) if self._state.records.has(self._name) else ""
 
@@ -250,6 +267,7 @@ class ClusterTransactions(Part):
         return f"RAFT:{self.first_command - 1}-{topology.group_id}, TRXN:{raft_index}-{topology.transactions_id}"
 
     def own_from(self, first: int) -> str:
+        """Return the vector for an *Own* message that covers the document commands from number `first` on."""
         return f"RAFT:{first}-{self._topology.group_id}, TRXN:1-{self._topology.transactions_id}"
 
     def follow(self, record: Record) -> None:
@@ -271,7 +289,10 @@ class ClusterTransactions(Part):
         await self._tasks.cancel()
 
     async def catch_up(self, needed: float = math.inf) -> None:
-        """Apply what the cluster has agreed on so far. needed: a raft index after which it may stop."""
+        """Apply the transactions that the cluster has committed so far.
+
+        It may stop early, once the transaction at raft index `needed` has been applied.
+        """
         async with self._turn:
             try:
                 await self._apply_until(math.inf, math.inf if self._failure else needed)
@@ -282,14 +303,18 @@ class ClusterTransactions(Part):
         self._report_if_due()
 
     def _report_if_due(self) -> None:
-        # The state drops applied transactions many at a time, for that takes a command as well. Nobody waits for it.
+        # The cluster's state drops a transaction when all instances have reported it as applied. A report costs a Raft
+        # command, so it is sent for many transactions at once, and in the background.
         if not self._is_reporting and self._applied >= self._reported + limits.CLUSTER_TRANSACTIONS_REPORTED:
             self._is_reporting = True
             self._tasks.start(f"report of what {self._name} has applied", self._report(self._applied))
 
     @contextlib.asynccontextmanager
     async def standing_still(self) -> AsyncIterator[Callable[[int], Awaitable[None]]]:
-        """Inside it, transactions are applied only by the function that it gives, up to a raft index."""
+        """Stop the automatic application of transactions for the duration of the `async with` block.
+
+        Yields a function with which the caller can apply transactions up to a raft index of its choice.
+        """
         async with self._turn:
             await self._apply_until(self._state.raft_index)
             yield self._apply_until
@@ -314,7 +339,10 @@ class ClusterTransactions(Part):
             self._is_reporting = False
 
     async def _apply_together(self, group: list[Transaction]) -> bool:
-        """False: nothing was written. One by one, each then meets its own error."""
+        """Apply several transactions in one commit, and return whether that succeeded.
+
+        If not, nothing was written. The caller then applies them one by one, so that each gets its own error.
+        """
         try:
             results = await self._submit(group)
         except (BadRequest, Conflict, OperationFailed):
@@ -335,16 +363,19 @@ class ClusterTransactions(Part):
         self._note(transaction, results)
 
     def _note(self, transaction: Transaction, results: list[CommandResult | Seen]) -> None:
+        """Record that a transaction has been applied, and keep its results if somebody may ask for them."""
         self._applied = transaction.index
         if self._waiting or is_shard(self._record):
             if len(self._results) >= limits.STATE_COMMANDS_WAITING_MAX:
-                # The oldest is of another node's transaction, for fewer than that are proposed here at once.
+                # Drop the oldest entry. It belongs to another node's transaction, because this node never has that many
+                # proposals in progress.
                 del self._results[next(iter(self._results))]
             self._results[transaction.index] = results
             if is_shard(self._record):
                 asyncio.get_running_loop().call_later(SHARD_RESULTS_KEPT_S, self._results.pop, transaction.index, None)
 
     async def _submit(self, group: list[Transaction]) -> list[list[CommandResult | Seen]]:
+        """Write some transactions in one commit, and return the list of results for each."""
         batch, needs_thread = self._database.batch(), is_long(group)
         batch.set_position(POSITION, group[-1].index)
         first = len(batch)
@@ -357,7 +388,10 @@ class ClusterTransactions(Part):
         return await gil.run(needs_thread, lambda: list(map(results, group, left_out)))
 
     def _present(self, ids: list[str]) -> dict[str, str]:
-        """The change vectors of documents, "" for one that is not there. Those in conflict are left out: they end."""
+        """Return the current change vectors of documents by id, with "" for a missing document.
+
+        A document in conflict is left out, because the transaction's write ends the conflict.
+        """
         vectors = {}
         for id in ids:
             with contextlib.suppress(DocumentConflict):
@@ -366,11 +400,15 @@ class ClusterTransactions(Part):
         return vectors
 
     def _add(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
-        """Returns by their places the results of the commands that it leaves out. Any thread may call it."""
+        """Add the commands of a transaction to a batch, except those that replication has already superseded.
+
+        Returns the results of the skipped commands, keyed by their position in the transaction. Any thread may call
+        this.
+        """
         group, seen = self._topology.group_id, dict[int, Seen]()
         has_others = len(self._topology.instances) > 1
         vectors = self._present([command.id for command in transaction.commands]) if has_others else {}
-        # A document may stand in a transaction more than once; what is expected of it holds before the first.
+        # A document may appear in a transaction more than once. Only its first command checks the change vector.
         expected = dict(vectors)
         for number, command in enumerate(transaction.commands, transaction.first):
             if counted(vectors.get(command.id, ""), group) >= number:
@@ -392,18 +430,22 @@ class ClusterTransactions(Part):
 
 @dataclass(frozen=True, slots=True)
 class Seen:
-    """The result of a command whose document came from another instance first: the version that is there."""
+    """The result of a skipped command, whose document was replicated here first. It describes the stored version."""
 
     id: str
     is_delete: bool
     change_vector: str
-    has_deleted: bool = True  # a delete has found its document, as far as that is known
+    has_deleted: bool = True  # For a delete: whether the document existed, as far as that is known.
 
 
 def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:
-    """Runs of transactions that may share a commit. What one expects of a document is read before any is written."""
+    """Split transactions into consecutive groups, each of which can be applied in one commit.
+
+    The transactions of a group have no document in common, because the expected change vectors are all read before
+    anything is written. A long transaction forms a group by itself.
+    """
     groups: list[list[Transaction]] = []
-    written: set[bytes] | None = None  # by the last group; None: it takes no more
+    written: set[bytes] | None = None  # The ids that the last group writes, or None if it can take no more.
     are_all_short = not is_long(transactions)
     for transaction in transactions:
         is_short = are_all_short or not is_long([transaction])
@@ -418,7 +460,7 @@ def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:
 
 
 def is_long(group: Sequence[Transaction]) -> bool:
-    """Whether work on all their commands belongs in a thread."""
+    """Return whether these transactions are too large to be processed on the event loop."""
     count = 0
     size = 0
     for transaction in group:
@@ -431,7 +473,10 @@ def is_long(group: Sequence[Transaction]) -> bool:
 
 
 def counted(change_vector: str, group: str) -> int:
-    """The number of the last document command that a version includes, of cluster-wide transactions; 0: none."""
+    """Return the number in a change vector's `RAFT:` entry for this group, or 0 if there is none.
+
+    That is the number of the last document command that the version includes.
+    """
     for entry in change_vector.split(", "):
         if entry.startswith("RAFT:") and entry.endswith(f"-{group}"):
             return int(entry[5 : -len(group) - 1])

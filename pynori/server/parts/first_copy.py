@@ -1,7 +1,9 @@
-"""Has a new instance take the history of its documents as it is.
+"""Keeps the rules for revisions from being applied to old versions while a new instance is being filled.
 
-The rules of revisions apply when a document is written. A copy to a new node or shard is no such write, and the
-instance that it comes from may be deleted afterwards.
+Writing a document normally creates and purges revisions according to the database's rules. Copying a document to a new
+node or shard must not do so: the new instance needs the history exactly as it is, since the source may be deleted
+afterwards. While the instance is being filled, versions written before the copy began therefore neither create nor
+purge revisions.
 """
 
 from __future__ import annotations
@@ -16,13 +18,14 @@ from pynori.runtime.time.clock import Clock, wire_ticks
 
 
 class FirstCopy(Part):
-    """Tells the writer since when its instance is being filled. A restart or new rules move that time forward."""
+    """Tells the writer when the copy into this instance began. A restart or new rules reset that time to now."""
 
     def __init__(self, database: Database, record: Record, node_tag: str, clock: Clock) -> None:
         self._database = database
         self._node_tag = node_tag
         self._clock = clock
-        self._rules: tuple[object, object] | None = None  # those of revisions; None unless it is being filled
+        # The rules for revisions, or None if the instance is not being filled.
+        self._rules: tuple[object, object] | None = None
         self.follow(record)
 
     def follow(self, record: Record) -> None:

@@ -1,16 +1,22 @@
-"""Ties a checked cluster-wide transaction to the documents of one instance, from its check until it is applied.
+"""Keeps the documents of a cluster-wide transaction unchanged on one instance, from its check until it is applied.
+
+Before a transaction is proposed to the cluster, an instance checks it by having the writer execute it and roll it back.
+The proposal then carries a `Basis`: the ids of the checked documents, and the raft index up to which the instance had
+applied transactions at the time.
 
 **Invariant:** a checked transaction is applied here to exactly the versions that it was checked against.
 
-Two kinds of writes could come between. Other cluster-wide transactions are excluded by the cluster, which refuses a
-`Basis` that one of them has outdated. This instance's ordinary writes are excluded by a *hold*: a lock on the documents
-that ends only when the transaction has been applied here, or can no longer commit.
+Two kinds of writes could intervene. Other cluster-wide transactions are excluded by the cluster, which refuses a basis
+that one of them has outdated. This instance's ordinary writes are excluded by a *hold*: a lock on the documents that
+ends only when the transaction has been applied here, or can no longer commit.
 
-The proposer usually says which of the two has happened. If it does not, the instance reports a later raft index as
-applied, and the cluster refuses the basis from then on. So time decides only when a hold ends, never whether it may.
+The proposer usually tells the instance which of the two has happened. If it stays silent, the instance *revokes* the
+hold: it reports a later raft index as applied, after which the cluster refuses the old basis. A timeout thus only
+starts the revocation, and safety never depends on a clock.
 
-Holds are in memory, and the disk only says whether there may be any. If so, the next start holds all documents until
-the cluster refuses the earlier bases, and the transactions that it has accepted are applied.
+Holds are kept in memory. A flag on disk, the *note*, says only whether there may be any. If it is set at the next
+start, all documents are locked until the cluster refuses the earlier bases and the transactions that it had accepted
+are applied.
 """
 
 from __future__ import annotations
@@ -32,13 +38,15 @@ from pynori.parts.part import Part
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.cluster_transactions import ClusterTransactions
 
-PROPOSER_SILENCE_S: Final = 2.0  # after which an instance ends a hold by itself
-IDLE_S: Final = 5.0  # without a hold, after which the note on disk is erased
+PROPOSER_SILENCE_S: Final = 2.0  # If the proposer has not ended a hold by then, the instance revokes it.
+IDLE_S: Final = 5.0  # The note on disk is erased after this long without a hold.
 NOTE: Final = "holds"  # a position of the database: 1 while it may have holds
 
 
 @dataclass(frozen=True, slots=True)
 class _Hold:
+    """The lock of one hold, the raft index of its basis, and the timer that starts its revocation."""
+
     lock: Lock
     since: int
     timer: asyncio.TimerHandle
@@ -54,7 +62,7 @@ class Holds(Part):
         transactions: ClusterTransactions,
         is_complete: Callable[[], bool],
     ) -> None:
-        """is_complete: tells whether the instance has had all documents of its group at some time."""
+        """`is_complete` returns whether the instance has had all documents of its group at some time."""
         self._database = database
         self._state = state
         self._transactions = transactions
@@ -73,6 +81,7 @@ class Holds(Part):
             self._tasks.start(f"end of the earlier holds in {self._database.name}", self._revoke_earlier(lock))
 
     async def _revoke_earlier(self, lock: Lock) -> None:
+        """Revoke any holds from before the restart, retrying until that succeeds, and then release `lock`."""
         while True:
             try:
                 await self._state.driver.read_barrier()
@@ -98,9 +107,10 @@ class Holds(Part):
         return index
 
     async def take(self, id: str, index: int, trial: Batch) -> int:
-        """Hold the documents of a batch, and return the raft index as of which the writer accepts the batch.
+        """Lock the documents of the batch `trial` under the hold `id`, and check that the writer would accept it.
 
-        That is not before `index`. Raises what the writer raises for the batch, and then holds nothing.
+        Returns the raft index up to which transactions were applied at the check, which is at least `index`. If the
+        writer refuses the batch, its error is raised and nothing is held.
         """
         lock = Lock(trial, holder=Holder.CLUSTER_TRANSACTION)
         await self._database.locks.acquire(lock)
@@ -119,7 +129,10 @@ class Holds(Part):
         return since
 
     async def end(self, id: str, index: int) -> None:
-        """End a hold whose transaction has this raft index, or 0 if it was refused or never proposed."""
+        """End a hold after applying its transaction, whose raft index is `index`.
+
+        `index` is 0 if the transaction was refused or never proposed.
+        """
         if id in self._held and index > self._transactions.last_applied:
             await self._state.wait_for_index(index)
             await self.apply_agreed()
@@ -132,7 +145,7 @@ class Holds(Part):
             self._database.locks.release(hold.lock)
 
     async def _note(self) -> None:
-        """Return when the disk says that this instance may have holds."""
+        """Write the note that this instance may have holds, unless it is already set, and wait until it is on disk."""
         noted = self._noted
         if noted is None or (noted.done() and noted.exception() is not None):
             noted = self._noted = self._write_note(1)
@@ -157,7 +170,7 @@ class Holds(Part):
             self._erase_note_later()
             return
         self._noted = self._idle_timer = None
-        with suppress(PynoriError):  # the next start then waits for the cluster without need
+        with suppress(PynoriError):  # If this fails, the next start merely waits for the cluster unnecessarily.
             await self._write_note(0)
 
     def _start_revoking(self, id: str) -> None:
@@ -173,7 +186,10 @@ class Holds(Part):
                 await asyncio.sleep(limits.REPLICATION_RETRY_MS_MIN / 1_000)
 
     async def _fence(self, since: int) -> None:
-        """Have the cluster refuse this instance's bases up to a raft index, and apply what it has accepted before."""
+        """Make the cluster refuse this instance's bases up to raft index `since`.
+
+        The transactions that the cluster accepted before that are applied before this returns.
+        """
         reported = 0
         while reported <= since:  # each report raises the raft index
             reported = await self.apply_agreed()
@@ -182,9 +198,10 @@ class Holds(Part):
 
     @with_our_errors
     def deleted_among(self, seen: Mapping[str, str]) -> list[str]:
-        """Return the ids of the documents that a cluster-wide transaction has deleted, of some that have no guard.
+        """Return the ids of those documents in `seen` that a cluster-wide transaction has deleted.
 
-        `seen` has the change vectors under which a client has read them. Any thread may call it.
+        `seen` maps the ids of documents without a guard to the change vectors with which a client has read them. Any
+        thread may call this.
         """
         present = counts_of(self._database.change_vector)
         deleted = []

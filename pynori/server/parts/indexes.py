@@ -1,4 +1,10 @@
-"""Indexes follow the cluster: what one node defines is built on every node that has the database."""
+"""Keeps the indexes of an open database in line with the definitions in its record.
+
+The record is part of the cluster's state, so an index that is defined through one node is built on every node that has
+the database. `DatabaseIndexes` extends `Indexes` with what only a server needs: following the record, reporting
+problems, and remembering pauses while the database is unloaded. In a sharded database, it also consults the other
+shards (`sharding/indexes.py`) before an index is replaced, deleted as unused, or stopped for its errors.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +35,7 @@ from pynori.runtime.time.clock import Clock
 from pynori.server.parts.sharding.indexes import Attempts, ShardIndexes
 from pynori.server.process import open_files
 
-EMPTY_REPLACED_S_MAX: Final = 1.0  # the other shards may have much to index
+EMPTY_REPLACED_S_MAX: Final = 1.0  # The limit of `until_empty_replaced`, since other shards may have much to index.
 
 
 class RememberedIndex(NamedTuple):
@@ -83,11 +89,11 @@ class DatabaseIndexes(Indexes, Part):
         return found + [Problem(f"index/{name}", f"index {name}: {why}") for name, why in reasons.items() if why]
 
     def is_busy(self) -> bool:
-        """A pause counts too: it holds until the server restarts."""
+        """Return whether indexing is in progress or paused. A pause counts because it must last until a restart."""
         return self.is_paused or self._turn.locked() or any(each.is_paused or each.has_work() for each in self.all())
 
     def remember(self) -> RememberedIndexes:
-        """Pauses, and when each index was asked last, so that automatic ones still grow idle."""
+        """Return the pauses and the time of each index's last query, so that automatic indexes still become idle."""
         by_name = {
             index.name: RememberedIndex(index.last_query, index.queried_ms, index.is_paused) for index in self.all()
         }
@@ -102,7 +108,10 @@ class DatabaseIndexes(Indexes, Part):
                     self.pause(index)
 
     def has_built(self, name: str, digest: int) -> bool:
-        """Return whether this shard could put an index with a definition in the place of those that it replaces."""
+        """Return whether this shard is ready to switch to the index with this name and digest of its definition.
+
+        A replacement or an automatic index is ready once it has caught up. Any other index only has to exist.
+        """
         index = self.get(REPLACEMENT_PREFIX + name) or self.get(name)
         if index is None or content_digest(index.definition) != digest:
             return False
@@ -111,7 +120,10 @@ class DatabaseIndexes(Indexes, Part):
         return index in self._other_shards.built_here or not index.is_stale()
 
     async def until_empty_replaced(self, names: list[str]) -> None:
-        """Wait a moment until those of some indexes that are empty are replaced, as an unsharded one is at once."""
+        """Wait briefly until each named index that is empty has been replaced by its new definition.
+
+        An unsharded database replaces an empty index at once, whereas a shard has to wait for the other shards.
+        """
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(EMPTY_REPLACED_S_MAX):
                 for index in filter(None, map(self.get, names)):
@@ -125,7 +137,10 @@ class DatabaseIndexes(Indexes, Part):
         return self._clock.monotonic_ms() - self.find(name).queried_ms
 
     def attempts_of(self, name: str, digest: int) -> Attempts:
-        """Return how an index with a definition has fared in this shard. One that is not there yet is behind."""
+        """Return this shard's counts of attempts and errors for the index with this name and digest.
+
+        An index that does not exist here yet is reported as being behind.
+        """
         for index in filter(None, map(self.get, (REPLACEMENT_PREFIX + name, name))):
             if content_digest(index.definition) == digest:
                 return Attempts.of(index)
@@ -156,7 +171,11 @@ class DatabaseIndexes(Indexes, Part):
         return await self._other_shards.is_unused_everywhere(index, duration_ms)
 
     def _is_of_no_use(self, current: Index, wanted: Definition) -> bool:
-        """An empty shard keeps the definition that the others serve. But the record decides how results are merged."""
+        """Return whether an index can be replaced at once, without waiting for its new definition to be built.
+
+        A shard keeps even an empty index, so that all shards serve the same definition. The exception is a change to or
+        from map-reduce, because the definition in the record decides how the shards' results are merged.
+        """
         if self._database.options.buckets is None:
             return super()._is_of_no_use(current, wanted)
         return current.is_map_reduce != wanted.is_map_reduce

@@ -1,8 +1,17 @@
-"""Replication follows the cluster: which instances a database sends to and by which rules it resolves conflicts.
+"""Configures the replication of an open database from its record and the cluster's topology.
 
-An instance takes links from the other instances of its group, which its record names, and from anybody who replicates
-from outside; it opens links as its place in the topology says. One that was set back to an old copy of its files is fed
-again by the same links: `replication/PROTOCOL.md`, "Old copies".
+The record determines to which instances this one sends, and by which rules it resolves conflicts. The instance accepts
+links from the other instances of its group, and from external senders. A *hello* is the first message of a link, in
+which the sender describes itself. A *holder* is an instance that is a Member or a Rehab of the group.
+
+Much of this module deals with an instance that was *set back*, which means started from an old copy of its files. Such
+an instance takes a new id, and is *recovering* until the holders have sent it what it lacks. Two checks can delay an
+incoming link:
+
+- `_check_forks`: the sender has forgotten writes that are stored here, so they first get new versions.
+- `_check_deletions`: the sender has purged tombstones that never arrived here, so the two instances are first compared.
+
+`replication/PROTOCOL.md`, "Old copies", has the rules.
 """
 
 from __future__ import annotations
@@ -63,8 +72,8 @@ class DatabaseReplication(Replication, Part):
         self._is_replaced = False
         self._deletions_from: dict[
             str, int
-        ] = {}  # by id of a sender: its last dropped tombstone, when compared with it
-        self._comparing: set[str] = set()  # ids of senders
+        ] = {}  # by the id of a sender: the etag of its last purged tombstone when it was compared
+        self._comparing: set[str] = set()  # The ids of the senders whose forks or deletions are being examined.
         self._saved_forks: set[str] = set()  # ids whose forgotten writes were published again from here
         self._comparisons = Tasks()
         if database.directory is not None:
@@ -76,6 +85,7 @@ class DatabaseReplication(Replication, Part):
         await super().close()
 
     def _introduce(self) -> Mapping[str, Any]:
+        """Return the fields with which this instance identifies itself in a hello."""
         return {"node": self._state.node_tag, "url": self._state.url, "group": self._group}
 
     def follow(self, record: Record) -> None:
@@ -140,7 +150,10 @@ class DatabaseReplication(Replication, Part):
         return found
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """As `Replication.accept`. Raises: Forbidden, Unavailable."""
+        """Check a sender's hello, and open the channel for its link.
+
+        Raises Forbidden for a sender that does not belong here, and Unavailable for one that should try again later.
+        """
         if hello.get("kind") == INTERNAL:
             self._check_group(hello)
         elif self._is_replaced:
@@ -158,13 +171,13 @@ class DatabaseReplication(Replication, Part):
         return super().accept(hello)
 
     def _check_group(self, hello: Mapping[str, Any]) -> None:
-        """Raises: Forbidden, for a caller that means another database of the same name."""
+        """Raise Forbidden if the caller means another database that has the same name."""
         if hello.get("group") != self._group:
             name, node = self._database.name, hello.get("node")
             raise Forbidden(f"database '{name}' of node {node} is not the same as the database of that name here")
 
     def _check_node(self, hello: Mapping[str, Any]) -> None:
-        """Raises: Forbidden, for a sender that has left the cluster and may not know, or is a copy of a node."""
+        """Raise Forbidden if the sender has been removed from the cluster, perhaps unknowingly, or is a node's copy."""
         known, node, url = self._state.topology, str(hello.get("node")), hello.get("url")
         # Its tag may be another node's by now. A node that has just started does not know its address yet.
         # One that has heard of its removal is passive, and may dial once more before its databases are closed.
@@ -183,6 +196,10 @@ class DatabaseReplication(Replication, Part):
         return self._is_holder and not self.lineage.is_recovering
 
     def _own_for(self, hello: Mapping[str, Any]) -> str:
+        """Return the vector of the *Own* message for a sender.
+
+        It names the cluster-wide transactions whose documents the sender need not send. "" asks for all of them.
+        """
         if self.lineage.is_recovering:
             return ""  # the cluster may have forgotten transactions that this instance had applied, and has lost
         if hello.get("former") and self.is_complete:
@@ -190,6 +207,7 @@ class DatabaseReplication(Replication, Part):
         return self._transactions.own
 
     def _received(self, link: IncomingLink) -> None:
+        """After a batch has arrived, note whether its sender has now sent all that a recovering instance needs."""
         if self.lineage.is_recovering and link.hello.get("kind") == INTERNAL and link.source_node in self._holders:
             etag = link.hello.get("etag", 0)
             if isinstance(etag, int) and link.position >= etag:
@@ -197,6 +215,10 @@ class DatabaseReplication(Replication, Part):
                 self._end_recovery(not link.hello.get("recovering"))
 
     def _end_recovery(self, has_everything: bool) -> None:
+        """End the recovery if all holders have sent everything, or if `has_everything` is set.
+
+        `has_everything` means that a holder which is not itself recovering has done so.
+        """
         if self.lineage.is_recovering and not self._has_recovered and (has_everything or self._holders <= self._fed_by):
             self._has_recovered = True
             self._tasks.start(f"recovery of {self._database.name}", self._note_recovery())
@@ -209,7 +231,10 @@ class DatabaseReplication(Replication, Part):
             self._has_recovered = False  # the next batch tries again
 
     def _check_forks(self, hello: Mapping[str, Any]) -> None:
-        """Raises: Unavailable, until the writes that the sender has forgotten have new versions here."""
+        """Raise Unavailable until the writes that the sender has forgotten have been given new versions here.
+
+        The first refusal starts that work in the background.
+        """
         forks = {id: etag for id, etag in forks_of(self._database, hello).items() if id not in self._saved_forks}
         if not forks:
             return
@@ -233,9 +258,10 @@ class DatabaseReplication(Replication, Part):
             self._comparing.discard(source)
 
     def _check_deletions(self, hello: dict[str, Any]) -> None:
-        """Raises: Unavailable, while deletions may be missing here whose tombstones the sender does not have.
+        """Raise Unavailable while this instance may have missed deletions for which the sender has no tombstones.
 
-        A sender that joined its group later never had them. So an instance that was set back compares with each.
+        The first refusal starts a comparison with the sender, which applies those deletions. A sender that joined the
+        group later never had the tombstones, so an instance that was set back compares itself with every sender.
         """
         source, purged = str(hello.get("source")), hello.get("purged")
         if not isinstance(purged, int) or not self._database.last_etag or self._closed:
@@ -254,6 +280,7 @@ class DatabaseReplication(Replication, Part):
         raise Unavailable(f"database '{self._database.name}' is looking for deletions that it has missed")
 
     async def _catch_up(self, source: str, tag: str) -> None:
+        """Compare this instance with the one on node `tag`, and apply the deletions that were missed here."""
         name = self._database.name
         try:
             async with _side_at(self._state, tag, name, self._group) as there:
@@ -274,11 +301,11 @@ class DatabaseReplication(Replication, Part):
     # ------------------------------------------------------------ comparisons
 
     def side(self) -> LocalSide:
-        """This instance, for one comparison."""
+        """Return this instance as one side of a comparison between instances."""
         return LocalSide(self._database, self._standing, self.resolver.found)
 
     def accept_comparison(self, hello: dict[str, Any]) -> Channel:
-        """The channel on which another node compares this instance. Raises: Forbidden."""
+        """Open the channel on which another node compares this instance. Raises Forbidden for another group."""
         self._check_group(hello)
         channel, serve = serve_side(self.side())
         self._comparisons.start(f"comparison of {self._database.name}", serve())
@@ -305,9 +332,10 @@ def _side_at(state: ClusterState, tag: str, name: str, group: str) -> AbstractAs
 async def verify_members(
     state: ClusterState, name: str, local: Callable[[], Side], repairs: bool, missing: str | None
 ) -> tuple[Report, dict[str, str]]:
-    """Compare the members and drained instances that can be reached; see `verify`. Also returns why others are not.
+    """Compare the members and drained instances of a database that can be reached, using `verify`.
 
-    local: gives the instance on this node.
+    Returns the report, and for each other instance, by node tag, the reason why it was left out. `local` returns the
+    instance on this node.
     """
     record = state.records.shared(name)
     sides: dict[str, Side] = {}

@@ -1,4 +1,7 @@
-"""What an operator is told about the replication of a database: its group, its links and its conflicts."""
+"""Reports the problems of a database's replication to operators, through `/health` and alerts.
+
+It covers missing copies, instances in rehab, removals that do not finish, paused or failing links, and conflicts.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from pynori.runtime.reporting.commands import format_group_command
 from pynori.runtime.reporting.problems import Problem
 from pynori.runtime.time.clock import Clock
 
-HAND_OVER_EXPECTED_MS = 60_000  # by then, the command that began a removal has finished it or called it off
+HAND_OVER_EXPECTED_MS = 60_000  # A removal normally finishes or is cancelled within this time.
 
 
 class ReplicationHealth(Part):
@@ -105,7 +108,7 @@ class ReplicationHealth(Part):
 
 
 def _is_planned(topology: Topology, tag: str) -> bool:
-    """Return whether an instance is a rehab because of maintenance, and nothing keeps it from going on."""
+    """Return whether an instance is a Rehab only because of planned maintenance, which needs no alert."""
     if topology.is_drained(tag) or topology.is_retired(tag):
         return True
     is_catching_up = topology.statuses.get(tag) in (groups.WAITING, BEHIND, INDEXING)

@@ -1,1 +1,4 @@
-"""Notifications for clients that watch a database: `feed` hands them out, the other modules find what has changed."""
+"""Notifications for clients that watch a database.
+
+`feed` keeps the watchers and sends them messages. `documents` and `indexes` find out what has changed.
+"""

@@ -1,7 +1,12 @@
-"""Follows the item stream of a database while somebody watches its documents.
+"""Finds the changes of documents, counters and time series that `feed.py` reports to watching clients.
 
-The writer knows nothing of watchers. After a commit, this reads the heads of the new items on the event loop. The
-stream holds live rows only: of several versions that were written between two reads, watchers hear of the last one.
+The writer knows nothing of watchers. Instead, `DocumentChanges` follows the database's item stream while somebody is
+watching. After a commit, it reads the *heads* of the new items, which are the items without their bodies, on the event
+loop. The stream holds only live rows, so if a document is written several times between two reads, watchers hear only
+of the last version.
+
+A `Departure` records that an id has left a collection, for example because it was used again in another one. A client
+that watches the first collection is told of it as a deletion.
 """
 
 from __future__ import annotations
@@ -30,10 +35,15 @@ Changes = list[StreamItem | Departure]
 
 @dataclass(frozen=True, slots=True)
 class WatchedKind:
-    """A kind of extensions that clients can watch: its message, and its four subjects."""
+    """Describes how clients watch one kind of extension, either counters or time series.
+
+    The last four fields are the subjects under which a client can watch all of them, those with a given name, those of
+    one document, or a single one of one document.
+    """
 
     message: str  # the `Type` of its messages
-    describe: Callable[[StreamItem], dict[str, Any] | None]  # the fields of this kind, with `Name`; None: no message
+    # Returns the message's fields that are specific to this kind, including `Name`, or None to send no message.
+    describe: Callable[[StreamItem], dict[str, Any] | None]
     everything: str
     by_name: str
     by_document: str
@@ -41,7 +51,7 @@ class WatchedKind:
 
 
 def counter_change(item: StreamItem) -> dict[str, Any]:
-    """A deletion keeps only the lower-cased name."""
+    """Return the fields of the message about a counter. For a deleted one, only the lower-cased name is known."""
     if item.deleted:
         return {"Type": "Delete", "Name": item.name.decode("utf-8", "replace"), "Value": 0}
     counter = Counter.of(item)
@@ -49,7 +59,10 @@ def counter_change(item: StreamItem) -> dict[str, Any]:
 
 
 def series_change(item: StreamItem) -> dict[str, Any] | None:
-    """Such a row is deleted only with its document."""
+    """Return the fields of the message about a row of a time series, or None if the row is not reported.
+
+    Only appends and deleted ranges are reported. The row itself is deleted only together with its document.
+    """
     kind = {APPEND: "Put", DELETE: "Delete"}.get(RowName.of(item.name).start)
     if item.deleted or kind is None:
         return None
@@ -74,13 +87,16 @@ WATCHED_KINDS = {
 
 
 class DocumentChanges:
-    """Reports what is committed from now on, until `stop`. Raises: DatabaseClosed."""
+    """Calls `report` with the changes that are committed from now on, until `stop` is called.
+
+    The constructor raises DatabaseClosed if the database is closed.
+    """
 
     def __init__(self, database: Database, report: Callable[[Changes], None], fail: Callable[[str], None]) -> None:
-        """fail: gets the reason when items cannot be read."""
-        self.reads_items = False  # False: a report is empty, and says only that something has changed
-        self.reads_extensions = False  # also counters and time series
-        self.collections: Collection[str] = ()  # that are watched as such
+        """Start following the item stream. When items cannot be read, `fail` is called with the reason."""
+        self.reads_items = False  # If False, each report is an empty list, which says only that something has changed.
+        self.reads_extensions = False  # Whether counters and time series are reported too.
+        self.collections: Collection[str] = ()  # The collections that clients watch. Their departures are reported.
         self._database = database
         self._follower = Follower(database, "changes", database.last_etag)
         self._running = asyncio.create_task(self._run(report, fail), name=f"changes of {database.name}")
@@ -100,7 +116,10 @@ class DocumentChanges:
             return with_our_errors(self._read)(snapshot, etag)
 
     def reported_after(self, etag: int) -> Changes:
-        """Read again what this has passed after an etag, at most the last CHANGES_ITEMS_STEP. Raises: PynoriError."""
+        """Read again the changes after `etag` that have already been reported.
+
+        At most the last CHANGES_ITEMS_STEP etags are read. Raises PynoriError if the items cannot be read.
+        """
         passed_etag = self._follower.etag
         if etag >= passed_etag:
             return []
@@ -119,7 +138,7 @@ class DocumentChanges:
                 report(changes)
 
     def _read(self, snapshot: DocumentSnapshot, etag: int) -> tuple[Changes, int]:
-        """The next heads. Extensions that clients can watch come with their bodies."""
+        """Return the next changes after `etag`, and the etag reached. Only counters and time series have bodies."""
         if not self.reads_items:
             return [], snapshot.counts()[2]
         items, last_etag = heads(snapshot, etag, limits.CHANGES_ITEMS_STEP, self.reads_extensions)

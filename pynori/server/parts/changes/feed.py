@@ -1,11 +1,12 @@
-"""Who watches what in one database, and the messages that they get.
+"""Keeps track of which clients watch what in one database, and sends them messages about changes.
 
-A topic is a subject, such as `collection`, and a lower-case name; a subject without names has the name "". A watcher
-gets each change once, however many of its topics match. Documents and indexes are followed only while somebody watches
-them, so a database without watchers does no work for this.
+A *watcher* is the connection of one client. It watches *topics*. A topic is a pair of a subject and a lower-case name,
+such as ("collection", "orders"). A subject that takes no name, such as "docs", has the name "". A watcher gets each
+change once, however many of its topics match. Documents and indexes are followed only while somebody watches them, so a
+database without watchers does no work here.
 
-RavenDB's clients send their first watch in the background, while the program already writes. So that watch begins at
-the moment of the connection, if it arrives soon after.
+RavenDB's clients send their first watch command in the background, while the program is already writing. If that
+command arrives soon after the connection was opened, the watcher therefore also gets the changes made in between.
 """
 
 from __future__ import annotations
@@ -42,7 +43,8 @@ NAMED_SUBJECTS = ("doc", "prefix", "collection", "index", "operation", *NAMED_OF
 PLAIN_SUBJECTS = ("docs", "indexes", "operations", "topology-change", "aggressive-caching", *PLAIN_OF_KINDS)
 DOCUMENT_CHANGES = {"DOCUMENT": "Put", "TOMBSTONE": "Delete", "CONFLICT": "Conflict"}  # by the kind of an item
 CACHE_CHANGE = b'{"Type":"AggressiveCacheChange"}'
-FIRST_WATCH_SECONDS_MAX = 1.0  # after the connection; a later one begins when it arrives
+# A first watch that arrives later than this after its connection gets no earlier changes.
+FIRST_WATCH_SECONDS_MAX = 1.0
 
 
 class Arrival(NamedTuple):
@@ -75,7 +77,7 @@ class ChangeFeed(Part):
         self._indexes = indexes
         self._state = state
         self._topics: dict[Watcher, set[Topic]] = {}
-        self._arrivals: dict[Watcher, Arrival] = {}  # of those that have not watched anything yet
+        self._arrivals: dict[Watcher, Arrival] = {}  # Only for watchers that have not watched anything yet.
         self._watchers: dict[str, dict[str, set[Watcher]]] = {each: {} for each in NAMED_SUBJECTS + PLAIN_SUBJECTS}
         self._prefix_lengths = Counter[int]()  # how many watches of a prefix have each length
         self._document_changes: DocumentChanges | None = None
@@ -87,12 +89,16 @@ class ChangeFeed(Part):
     # ---- watchers
 
     def check_room(self) -> None:
-        """Raises: Overloaded when no further watcher may join."""
+        """Raise Overloaded if the database already has the maximum number of watchers."""
         if len(self._topics) >= limits.CHANGES_CONNECTIONS_MAX:
             raise Overloaded(f"CHANGES_CONNECTIONS_MAX: {limits.CHANGES_CONNECTIONS_MAX} clients watch this database")
 
     def join(self, watcher: Watcher, is_client: bool = True) -> None:
-        """is_client: False for the session of another node, which says itself where its watches begin."""
+        """Add a watcher that has no topics yet.
+
+        `is_client` is False for the session of another node. Such a session says itself where its watches begin, so its
+        arrival is not recorded.
+        """
         if self._closed:
             watcher.end("the database is closed")
             return
@@ -109,7 +115,7 @@ class ChangeFeed(Part):
         self._follow_watched()
 
     def watch(self, watcher: Watcher, subject: str, name: str | None) -> None:
-        """Raises: InvalidArgument, LimitExceeded, DatabaseClosed."""
+        """Add a topic to a watcher. Raises InvalidArgument, LimitExceeded or DatabaseClosed."""
         subject, name = topic = topic_of(subject, name)
         topics = self._topics[watcher]
         if topic in topics:
@@ -139,7 +145,10 @@ class ChangeFeed(Part):
     def report_again(
         self, watcher: Watcher, etag: int, last_etag: int, is_wanted: Callable[[StreamItem | Departure], bool]
     ) -> int:
-        """Send a watcher the next earlier changes after an etag, up to `last_etag`, and return the etag reached."""
+        """Send one watcher a batch of past changes, and return the etag that the batch has reached.
+
+        The changes are those after `etag` and up to `last_etag` that `is_wanted` accepts.
+        """
         if self._document_changes is None:
             return last_etag
         changes, reached = self._document_changes.read_after(etag)
@@ -147,7 +156,7 @@ class ChangeFeed(Part):
         return reached
 
     def unwatch(self, watcher: Watcher, subject: str, name: str | None) -> None:
-        """Raises: InvalidArgument."""
+        """Remove a topic from a watcher, if it has that topic. Raises InvalidArgument for an invalid topic."""
         topic = topic_of(subject, name)
         if topic in self._topics[watcher]:
             self._topics[watcher].remove(topic)
@@ -246,7 +255,10 @@ class ChangeFeed(Part):
                 watcher.send(message)
 
     def follow(self, record: Record) -> None:
-        """Report a new topology. Clients then read it from this node."""
+        """Tell the watchers if the topology has changed. Clients then fetch the new one from this node.
+
+        If a resharding has replaced this group, all connections are ended.
+        """
         if state_of(record) is State.RETIRED and not self.is_replaced:
             self.is_replaced = True
             self._end_all(REPLACED)

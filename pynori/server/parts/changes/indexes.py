@@ -1,4 +1,8 @@
-"""Follows the indexes of a database while somebody watches them, by comparing their states after each move."""
+"""Finds the changes of a database's indexes that `feed.py` reports to watching clients.
+
+`Indexes` calls its `watcher` whenever something happens to an index, without saying what. This module then compares the
+state of every index with the state that it saw last, and reports the differences under RavenDB's names.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +18,7 @@ STATE_CHANGES = {"Idle": "IndexDemotedToIdle", "Disabled": "IndexDemotedToDisabl
 
 
 class IndexState(NamedTuple):
-    """What clients hear about when it changes."""
+    """The properties of an index whose changes are reported to clients."""
 
     name: str
     state: str
@@ -22,7 +26,7 @@ class IndexState(NamedTuple):
     lock_mode: str
     is_paused: bool
     is_replacement: bool
-    progress: IndexProgress  # each batch makes a new one
+    progress: IndexProgress  # Each batch creates a new object, so a different identity means a completed batch.
 
     @classmethod
     def of(cls, index: Index) -> IndexState:
@@ -52,7 +56,7 @@ class IndexChanges:
         return {index: IndexState.of(index) for index in self._indexes.all()}
 
     def _moved(self) -> None:
-        if self._look is None:  # not at once: an exchange of two indexes is several moves
+        if self._look is None:  # Compare later, because replacing one index by another causes several calls.
             self._look = asyncio.get_running_loop().call_soon(self._compare)
 
     def _compare(self) -> None:

@@ -1,4 +1,9 @@
-"""The replication links over which a shard's documents reach the groups that replace it."""
+"""Determines the *feeds* of a shard: the replication links that carry its documents to the groups that replace it.
+
+A resharding copies *source* groups into new *target* groups, and then switches to the targets. From then on the sources
+are *retired*, and the shards that hold their buckets are their *successors*. Each feed is filtered, so that its
+receiver gets only the documents of its own buckets.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +39,10 @@ def feeds(shard_map: ShardMap, name: str, node: str, urls: Mapping[str, str]) ->
 
 
 def move_rate(record: Record, node: str) -> int:
-    """Return the bytes per second that a sibling may get. Only the copy for the move of a shard has a limit."""
+    """Return the limit in bytes per second for replication to the instance on `node`, or 0 for no limit.
+
+    Only the copy that moves a shard to that node is limited.
+    """
     is_moving = Topology.of_record(record).is_move_target(node)
     return balancing_of(record["Settings"]).bytes_per_second if is_moving and sharding.is_shard(record) else 0
 
@@ -45,6 +53,7 @@ def successors(shard_map: ShardMap, retired: Shard) -> list[Shard]:
 
 
 def _destination(shard: Shard, node: str, urls: Mapping[str, str], bytes_per_second: int) -> Destination:
+    """Return the feed to a shard's instance on `node`. A `bytes_per_second` of 0 means no limit."""
     return Destination(
         feed_name(shard, node),
         shard.name,

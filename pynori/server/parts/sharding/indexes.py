@@ -1,4 +1,13 @@
-"""What one shard asks the others before it gives up an index that queries of the whole database may still need."""
+"""Lets a shard consult the other shards before it replaces, deletes or stops an index.
+
+A query of a sharded database needs the same index on all shards, so no shard may decide these things alone:
+
+- An index takes the place of older ones only when all shards have built it (`is_built_everywhere`).
+- An idle automatic index is deleted only when no shard has had a query for it (`is_unused_everywhere`).
+- An index is stopped for its errors only when all shards together exceed the limit (`check_errors`).
+
+HAS_BUILT, UNUSED_MS and ATTEMPTS are the names of the calls between shards that ask these questions.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +54,7 @@ class Attempts(NamedTuple):
 
     @property
     def is_telling(self) -> bool:
-        """Whether the shard has tried enough documents to show how many of them fail."""
+        """Whether the counts are meaningful: the index has caught up, or has tried enough documents."""
         return not self.is_behind or self.map_attempts >= limits.INDEX_FAILED_ATTEMPTS_MIN
 
 
@@ -59,11 +68,11 @@ class ShardIndexes:
     """The indexes of the other shards, as one instance sees them. In an unsharded database it agrees to everything."""
 
     def __init__(self, database: Database, on_built: Callable[[Index], None]) -> None:
-        """on_built: is called when all shards have built an index for which `is_built_everywhere` was False."""
+        """`on_built` is called when all shards have built an index for which `is_built_everywhere` returned False."""
         self._database = database
         self._on_built = on_built
         self._tasks = Tasks()
-        self.built_here: WeakSet[Index] = WeakSet()  # they have caught up at least once
+        self.built_here: WeakSet[Index] = WeakSet()  # The indexes that have caught up here at least once.
         self._built_everywhere: WeakSet[Index] = WeakSet()
         self._in_check: WeakSet[Index] = WeakSet()  # their errors are being compared with the limit
 
@@ -92,7 +101,10 @@ class ShardIndexes:
         self._on_built(index)
 
     async def _have_others_built(self, index: Index, ready: set[int]) -> bool:
-        """Ask the shards in turn, up to the first that is not ready. `ready` collects the numbers of the others."""
+        """Return whether all shards have built an index, asking them in order until one has not.
+
+        The numbers of those that have are added to `ready`, so that they are not asked again.
+        """
         if (instance := self._instance) is None:
             return True
         if not instance.shard.is_current:
@@ -128,7 +140,10 @@ class ShardIndexes:
             return False
 
     async def _count_errors(self, index: Index, give_up: GiveUp) -> None:
-        """Add up the attempts of all shards, and again while one is behind or does not respond."""
+        """Add up the errors of all shards, and stop the index if there are too many.
+
+        This is repeated while a shard is behind or does not respond.
+        """
         backoff = Backoff(ASK_MS_MIN, ASK_ATTEMPTS_MS_MAX)
         try:
             while not index.is_deleted and index.successor is None and _has_many_errors(index.progress):
@@ -150,7 +165,7 @@ class ShardIndexes:
             self._in_check.discard(index)
 
     async def _attempts_everywhere(self, index: Index) -> list[Attempts]:
-        """Return the attempts of each shard, or those of one that is behind if they cannot be known now."""
+        """Return the counts of each shard. If they are unavailable, return one entry that is marked as behind."""
         instance = self._instance
         if instance is None or not instance.shard.is_current:
             return [Attempts()]

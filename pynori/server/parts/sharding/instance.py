@@ -1,4 +1,9 @@
-"""The part of an open database that makes it an instance of a shard. In an unsharded database it does nothing."""
+"""The part of an open database that makes it an instance of a shard. In an unsharded database it does nothing.
+
+While the record describes a shard, `DatabaseShard` attaches a `ShardInstance` to the database, which handles the
+batches that involve other shards. It also checks that the folder belongs to this shard, keeps tombstones during a
+resharding, and periodically resolves multi-shard batches that a failure has interrupted.
+"""
 
 from __future__ import annotations
 
@@ -56,8 +61,8 @@ class DatabaseShard(Part):
     def __init__(self, database: Database, record: Record, state: ClusterState, host: ShardHost | None) -> None:
         self.instance: ShardInstance | None = None
         self.request_count = 0  # of the requests for the whole database that are running here
-        self.filled_etag = 0  # up to which its items are copies from a resharding's sources, as far as it knows
-        # Of the latest writes with request ids, by the id and the hash of the request.
+        self.filled_etag = 0  # Items up to this etag are known to be copies from a resharding's sources.
+        # The responses to the latest writes that had request ids, keyed by the id and the hash of the request.
         self.responses = LruCache[tuple[bytes, int], asyncio.Future[Any]](RESPONSES_SIZE_BYTES)
         self.on_look: Callable[[], None] = lambda: None
         self._database = database
@@ -69,7 +74,10 @@ class DatabaseShard(Part):
         self.follow(record)
 
     async def open(self) -> None:
-        """Refuse files that a deletion has kept, if they hold other documents than this shard's. Mark new ones."""
+        """Check that the files belong to this shard, and mark new files with its buckets and group.
+
+        Raises DatabaseLoadFailure if the folder holds another shard, such as one that a deleted database has left.
+        """
         if self.instance is None or (shard := self.instance.shard).number == ORIGINAL:
             return
         database = self._database
@@ -111,7 +119,10 @@ class DatabaseShard(Part):
         self._looking = self._tasks.start(f"batches of {shard.name}", self._look(self.instance))
 
     def _detach(self) -> None:
-        """A conversion was cancelled. The writes that wait at the fence go to this database."""
+        """Make this an unsharded database again, because its conversion to a sharded one was cancelled.
+
+        The writes that were held back for the switch then go to this database.
+        """
         if self.instance is not None and self._looking is not None:
             self.instance.end_sharding()
             self._looking.cancel()
@@ -121,7 +132,8 @@ class DatabaseShard(Part):
     def _keep_tombstones(self, shard: Shard) -> None:
         """Keep all tombstones while documents may still come from another group, or go to one.
 
-        Another instance may take over a copy and start it from the beginning, and a retired one may return much later.
+        Another instance may take over a copy and restart it from the beginning, and a retired one may return much
+        later. Holding the tombstones after etag 0 holds all of them.
         """
         if self._state.node_tag in shard.topology.promotables:
             self._database.tombstones.hold_a_while(0)  # for the watches of the instance that it replaces in a move
@@ -145,7 +157,10 @@ class DatabaseShard(Part):
             self.on_look()
 
     async def _drop_copies(self, instance: ShardInstance) -> None:
-        """This calls no other node, so that one which hangs cannot make the copies pile up."""
+        """Periodically drop the standby's copies of those parts of batches that are known to be applied.
+
+        This is a separate loop that calls no other node, so that a node which hangs cannot make the copies pile up.
+        """
         while True:
             await asyncio.sleep(LOOK_S)
             with suppress(PynoriError):
@@ -175,4 +190,5 @@ class DatabaseShard(Part):
 
 
 def _mark(text: str) -> int:
+    """Return a hash of `text` to store as a position. It is never 0, which means that nothing is stored."""
     return xxh3_64_of(text.encode()) or 1

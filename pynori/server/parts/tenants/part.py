@@ -1,4 +1,10 @@
-"""Hands the limits of an open database to those who keep them, watches its size, and tells how near the limits are."""
+"""Applies the resource limits of one open database, and reports their use as problems and metrics.
+
+Most limits are enforced elsewhere, and `DatabaseLimits` only passes their values on: those for connections and requests
+to the database's `Gate`, those for memory to queries and script workers, and the bandwidth and priority to background
+work. The size is measured here, periodically. At the size limit, the database refuses new documents. A limit of 0 means
+no limit.
+"""
 
 from __future__ import annotations
 
@@ -32,14 +38,14 @@ from pynori.server.parts.tenants.size import ValuesSize, used_bytes
 
 @dataclass(slots=True)
 class Tenants:
-    """What the databases of one node share."""
+    """The default limits, and the gates that admit connections and requests, for all databases of one node."""
 
     defaults: Limits = field(default_factory=lambda: default_limits(Settings()))
     gates: Gates = field(default_factory=Gates)
 
 
 class DatabaseLimits(Part):
-    """Does nothing while the database has no limit."""
+    """The limits of one open database. Nothing is measured while it has none."""
 
     def __init__(
         self, database: Database, record: Record, state: ClusterState, indexes: Indexes, tenants: Tenants, clock: Clock
@@ -93,7 +99,7 @@ class DatabaseLimits(Part):
                 self._refused_ms[limit] = self._clock.monotonic_ms()
 
     def problems(self) -> list[Problem]:
-        """A database that is full, and a hint for each limit that has refused something lately, or is about to."""
+        """Return a problem if the database is full, and a hint for each limit that was hit lately or is close."""
         hints = {
             each: self._refusing(each) for each in self._refused_ms if self.limits[each] and self._has_refused(each)
         }
@@ -105,7 +111,7 @@ class DatabaseLimits(Part):
         return [Problem("quota", reason), *found] if (reason := self._database.admission.size_refused) else found
 
     def use(self) -> dict[Limit, float]:
-        """In the unit of each limit."""
+        """Return the current use of each measured resource, in the unit of its limit."""
         gate = self._gate()
         gate.tidy()
         return {
@@ -116,6 +122,7 @@ class DatabaseLimits(Part):
         }
 
     def refusals(self) -> dict[Limit, int]:
+        """Return how many requests or connections each limit has refused so far."""
         at_gate = self._gate().refusals
         return {
             Limit.CONNECTIONS: at_gate[Limit.CONNECTIONS],
@@ -137,6 +144,7 @@ class DatabaseLimits(Part):
             self._database.scripts.workers.limit_memory(realm, size_bytes)
 
     def _judge_size(self) -> None:
+        """Start or stop refusing documents, depending on whether the last measured size has reached the limit."""
         megabytes, reason = self.limits[Limit.SIZE], None
         if 0 < megabytes * MIB <= self._size_bytes:
             reason = (
@@ -151,6 +159,7 @@ class DatabaseLimits(Part):
         self._database.admission.size_refused = reason
 
     def _has_refused(self, limit: Limit) -> bool:
+        """Return whether a limit has refused something within the last LIMIT_HINT_MS."""
         return limit in self._refused_ms and self._clock.monotonic_ms() - self._refused_ms[limit] < LIMIT_HINT_MS
 
     def _refusing(self, limit: Limit) -> str:

@@ -1,4 +1,7 @@
-"""The limits of one database: the server's settings `Limits.*`, and those of the same names in its record."""
+"""Reads and validates the resource limits of one database.
+
+The server's settings `Limits.*` are the defaults. Settings of the same names in the database's record override them.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class Limit(StrEnum):
     PRIORITY = "Limits.Priority"  # a value of PRIORITIES
 
 
-Limits = Mapping[Limit, int]  # 0: none
+Limits = Mapping[Limit, int]  # A value of 0 means no limit.
 _OPTIONS = {each.name.lower(): each for each in OPTIONS if each.name.lower().startswith(PREFIX)}
 
 
@@ -48,19 +51,19 @@ def operators_settings(settings: Mapping[str, object] | None) -> dict[str, str]:
 
 
 def with_operators_settings_of(stored: Mapping[str, object] | None, given: Mapping[str, object]) -> dict[str, object]:
-    """The given settings, with the stored ones in the place of those that only operators may change."""
+    """Return the `given` settings, but with the `stored` values of those that only operators may change."""
     others = {name: value for name, value in given.items() if not _is_for_operators(name)}
     return others | {name: value for name, value in (stored or {}).items() if _is_for_operators(name)}
 
 
 def check_limits(settings: Mapping[str, object]) -> None:
-    """Raises: InvalidArgument for a wrong name or value, which would leave the database without its limit."""
+    """Raise InvalidArgument for a wrong name or value, which would leave the database without its limit."""
     for name, text in stated_limits(settings).items():
         _parse(name, text)
 
 
 def limits_of(settings: Mapping[str, object] | None, defaults: Limits) -> Limits:
-    """The limits that hold. A stored value that cannot be used counts as missing."""
+    """Return a database's effective limits: its own settings over the defaults. An invalid value is ignored."""
     limits = dict(defaults)
     for name, text in stated_limits(settings).items():
         with contextlib.suppress(InvalidArgument):

@@ -1,7 +1,8 @@
-"""Measures the room that a database takes with its journals, indexes and compare-exchange values.
+"""Measures the size of a database for its size limit, including journals, indexes and compare-exchange values.
 
-Files never shrink, yet deleting has to make room. So free pages do not count, and journals count with at most a
-quarter of the limit: an empty database keeps those of its busiest moment.
+Files never shrink, but deleting data has to bring a database below its limit again. Free pages therefore do not count.
+Journals count for at most a quarter of the limit, because even an empty database keeps the journal files of its busiest
+period.
 """
 
 from __future__ import annotations
@@ -35,6 +36,7 @@ class ValuesSize:
         self._passed_bytes = 0
 
     def step(self) -> None:
+        """Add up the next few values. A new pass over all values begins only if the cluster's state has changed."""
         if not self._next_key:
             if self._raft_index == self._state.raft_index:
                 return
@@ -49,7 +51,7 @@ class ValuesSize:
 
 
 def used_bytes(database: Database, indexes: Iterable[Index], limit_bytes: int) -> int:
-    """Blocks. Raises: EngineError when the database is closed."""
+    """Return the bytes that a database and its indexes use. Blocks. Raises EngineError if the database is closed."""
     size_bytes, folders = pages_bytes(database.store.environment()), [str(database.directory)]
     for index in indexes:
         if (store := index.store) is not None:

@@ -1,1 +1,5 @@
-"""The backups that a server makes: definitions, allowed places, the scheduler, one run, and what is told of them."""
+"""Runs the backups of a server.
+
+`scheduler` decides when a backup is due, `run` carries it out, `delivery` writes it to one destination, and `source`
+reads the open database for it.
+"""

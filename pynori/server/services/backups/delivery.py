@@ -1,4 +1,9 @@
-"""One backup to one destination: finds the file to continue, and writes the next. All of it blocks, within a job."""
+"""Writes one backup to one destination. All of this blocks, and runs in a thread as part of a job.
+
+A *chain* is a folder with a full backup and the incremental backups that follow it. A delivery either continues a chain
+after its last file, or starts a new one. A backup task puts an empty file, its *mark*, into each of its chains, by
+which its retention later recognizes them.
+"""
 
 from __future__ import annotations
 
@@ -23,17 +28,21 @@ from pynori.server.tasks.backups.status import Made
 
 
 class Delivery:
-    """mark: the file with which a task marks its chains; "" for a one-time backup."""
+    """One backup to one destination. `mark` is the name of the task's mark, or "" for a one-time backup."""
 
     def __init__(self, source: Source, configuration: Configuration, mark: str, clock: Clock) -> None:
-        self.backup: Backup | None = None  # tells the progress
+        self.backup: Backup | None = None  # The backup being written. The run reads its progress.
         self._source = source
         self._configuration = configuration
         self._mark = mark
         self._clock = clock
 
     def make(self, destination: Destination, is_full: bool, last: Made | None, may_be_behind: bool) -> Made | None:
-        """last: the task's last file there. A task gets None when nothing has changed since."""
+        """Write the backup, and return its description. For a task, return None if nothing has changed.
+
+        `last` is the task's last backup at this destination. `may_be_behind` says that this instance may lack changes,
+        which is recorded in the name of the mark.
+        """
         source, configuration, clock = self._source, self._configuration, self._clock
         check_key(configuration, source.key is not None)
         began_at, began_ms = clock.now(), clock.monotonic_ms()
@@ -69,7 +78,10 @@ class Delivery:
         )
 
     def _end_of_chain(self, destination: Destination, last: Made | None) -> tuple[Summary | None, int]:
-        """The file to continue, and the size of its chain. The destination is asked: the status may lag behind it."""
+        """Return the summary of the file to continue and the size of its chain, or (None, 0) to start a new chain.
+
+        The files are listed at the destination, because the task's status may lag behind them.
+        """
         if not self._mark:
             newest = newest_summary(destination, self._source.database_id)
             return newest, sum(_sizes(destination, newest.folder).values()) if newest else 0
@@ -83,7 +95,10 @@ class Delivery:
 
     @contextlib.contextmanager
     def _marked(self, destination: Destination, backup: Backup, may_be_behind: bool) -> Iterator[None]:
-        """The mark comes first, so that the task finds what a kill leaves behind."""
+        """Write the task's mark before a full backup, and delete it again if the backup fails.
+
+        The mark comes first, so that the task can find what a killed process leaves behind.
+        """
         if not (self._mark and backup.is_full):
             yield
             return
@@ -99,7 +114,7 @@ class Delivery:
 
 
 def check_key(configuration: Configuration, is_encrypted: bool) -> None:
-    """Raises: InvalidArgument when a backup asks for the key of a database that has none."""
+    """Raise InvalidArgument if a backup is to use the database's key, and the database is not encrypted."""
     if configuration.encryption == "UseDatabaseKey" and not is_encrypted:
         raise InvalidArgument(
             "the mode UseDatabaseKey requires an encrypted database. Use UseProvidedKey with a 'Key'."
@@ -107,6 +122,7 @@ def check_key(configuration: Configuration, is_encrypted: bool) -> None:
 
 
 def _sizes(destination: Destination, folder: str) -> dict[str, int]:
+    """Return the size of each backup file in a folder by its path, including the parts of sharded backups."""
     sizes = destination.files(folder, 0)
     paths = [file.path for chain in names.chains(sizes) for file in chain.files]
     return {path: sizes[path] for path in (*paths, *filter(names.is_part, sizes))}

@@ -36,14 +36,14 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Node:
-    """What the runs of one node share."""
+    """The services and resources that all backup runs of one node share."""
 
     state: ClusterState
     statuses: Statuses
     places: Places
     clock: Clock
     slots: asyncio.Semaphore  # one for each backup that may run
-    current_plan: Callable[[TaskKey], Plan | None]  # None: the task is switched off, or gone
+    current_plan: Callable[[TaskKey], Plan | None]  # Returns None for a task that is disabled or deleted.
     databases: Databases
     network: Network  # to the shards of sharded databases
 
@@ -107,8 +107,9 @@ class Run:
             self.operation.complete(shapes.result(self._made, self._configuration.notes))
 
     def _end(self) -> None:
+        """Record the end of the run in the task's status, whether it succeeded, failed or was killed."""
         is_killed = self.operation.killed.is_set()
-        self.operation.fail(OperationCanceled("the backup was stopped"))  # unless it has ended otherwise
+        self.operation.fail(OperationCanceled("the backup was stopped"))  # No effect if it has already ended.
         with self._node.statuses.changing(self._key) as status:
             status.node, status.operation_id, status.progress = self._node.state.node_tag, self.operation.id, None
             kinds = self._configuration.destinations
@@ -182,6 +183,7 @@ class Run:
         return running.result()
 
     def _tell_progress(self) -> None:
+        """Update the operation's progress, and at longer intervals the progress in the task's status."""
         if (size_bytes := self.progress.size_bytes) != self._size_bytes:
             self._size_bytes, self._advanced_at = size_bytes, self._node.clock.now()
         self.operation.progress = shapes.progress(self.progress)

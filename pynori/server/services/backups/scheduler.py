@@ -1,9 +1,13 @@
 """Starts the backups of a node when they are due, and loads their databases for them.
 
-A missed backup is worse than a duplicate one. So a task goes on without a majority, and when the responsible node
-cannot be reached, the first member that can stands in for it, long before the supervisor gives the task away.
+`Backups` reads a `Plan`, which is the parsed definition, for each enabled backup task in the cluster's state. It checks
+the plans periodically against the tasks' statuses, and starts a `Run` for each backup that is due on this node. It also
+reports the tasks' problems and metrics.
 
-The tasks of a sharded database belong to its first shard, whose node backs up all shards.
+A missed backup is worse than a duplicate one. A task therefore keeps running when the cluster has no majority. When its
+responsible node cannot be reached, the first reachable member stands in, long before the supervisor reassigns the task.
+
+The tasks of a sharded database belong to its first shard, the *leading group*, whose node backs up all shards.
 """
 
 from __future__ import annotations
@@ -64,7 +68,8 @@ class Backups(Service):
         self, databases: Databases, sharding: ShardingService, state: ClusterState, settings: Settings, clock: Clock
     ) -> None:
         self.places = Places(settings)
-        # By lower-case name, when a database's next backup is due. A look must cost little for those with nothing due.
+        # When each database's next backup is due, by lower-case name. This cache keeps the periodic check cheap for
+        # databases with nothing due.
         self._due_at: dict[str, datetime] = {}
         self._looked_at = clock.now()
         self._statuses = Statuses(state, lambda database: self._due_at.pop(database.lower(), None))
@@ -79,12 +84,13 @@ class Backups(Service):
         self._state = state
         self._settings = settings
         self._clock = clock
-        # By lower-case name and id, the tasks that are switched on: the plan, or why this node cannot follow it.
+        # The enabled tasks, by lower-case database name and task id. The value is the plan, or a string that says why
+        # this node cannot run the task.
         self._plans: dict[str, dict[int, Plan | str]] = {}
         self._runs: dict[TaskKey, Run] = {}  # under way
         # Runs each due backup, from the loading of its database to the end of the run.
         self._runner = TaskRunner(Host(clock, state.gossip.clock_watch))
-        self._away_ms: dict[str, float] = {}  # since when nodes cannot be reached
+        self._away_ms: dict[str, float] = {}  # By tag, since when each unreachable node has been so.
         self._started_ms = 0.0
         self._changed = asyncio.Event()
         self._tasks = Tasks()
@@ -108,6 +114,7 @@ class Backups(Service):
     def start_once(
         self, opened: OpenDatabase, configuration: Configuration, is_full: bool, operation_id: int, owner: str
     ) -> Run:
+        """Start a one-time backup, which belongs to no task."""
         wanted = dict.fromkeys(configuration.destinations, is_full)
         run = Run(self._node, opened, configuration, wanted, None, operation_id, owner)
         run.start()
@@ -141,7 +148,7 @@ class Backups(Service):
         return status
 
     def last_success(self, database: str) -> datetime | None:
-        """When the last backup began that succeeded, whether a task made it or a request."""
+        """Return when the last successful backup began, whether it was made by a task or on request."""
         record = self._state.records.shared(leading_group(self._state, database))
         ids = [0, *(task.id for task in backup_tasks(record))]
         destinations = (destination for id in ids for destination in self.status(database, id).destinations.values())
@@ -151,7 +158,7 @@ class Backups(Service):
         return min(status.due(plan, self._clock.now()).values())
 
     def shape(self, database: str, task_id: int) -> dict[str, Any]:
-        """What clients read of a task beside its definition."""
+        """Return the JSON fields that describe a task's state to clients, in addition to its definition."""
         database = leading_group(self._state, database)
         plan, status = self._plans.get(database.lower(), {}).get(task_id), self.status(database, task_id)
         due = self.next_backup(plan, status) if isinstance(plan, Plan) else None
@@ -182,7 +189,7 @@ class Backups(Service):
                     yield plain_name(record["DatabaseName"]), task, why
 
     def problems(self) -> list[Problem]:
-        """One for each task that has failed or is late, on whichever node."""
+        """Return a problem for each task that cannot run, has failed or is late, whichever node runs it."""
         problems = [Problem(f"backup/{task.id}", why, database=name) for name, task, why in self.unusable()]
         for name, plan in self.plans():
             if error := self._error(plan, self.status(name, plan.id)):
@@ -193,6 +200,7 @@ class Backups(Service):
         return _families(self, self._clock.now())
 
     def _error(self, plan: Plan, status: Status) -> str:
+        """Return why a task counts as failed: its last error, a stalled run or an overdue one. Otherwise return ""."""
         long_ago = self._clock.now() - timedelta(milliseconds=limits.BACKUP_LATE_MS)
         if status.error:
             return f"Node {status.node}: {status.error}"
@@ -221,7 +229,7 @@ class Backups(Service):
                 self._read_plans(group.name.lower())
 
     def _follow_statuses(self, key: str) -> None:
-        """Let the instances of a database on this node release the tombstones that its backups have."""
+        """Let this node's instances of a database release the tombstones that have been backed up."""
         if key != leading_group(self._state, key).lower():
             return
         for opened in {self._databases.look_up(key)[0], *self._sharding.local_instances(key)}:
@@ -238,7 +246,8 @@ class Backups(Service):
                 plans = self._plans.setdefault(key, {})
                 try:
                     plans[task.id] = plan_of(task.stored)
-                except Exception as error:  # whatever version 0.1 has stored, the server and the other tasks go on
+                # Version 0.1 may have stored anything. It must not stop the server or other tasks.
+                except Exception as error:
                     plans[task.id] = f"the backup '{task.name}' cannot run: {error}"
                 self._changed.set()
         for task_id in before.keys() - self._plans.get(key, {}).keys() if records.has(key) else ():
@@ -264,6 +273,7 @@ class Backups(Service):
                     await self._changed.wait()
 
     def _look(self) -> None:
+        """Start the backups that are due, the most overdue first, up to the limit on concurrent backups."""
         now, now_ms = self._clock.now(), self._clock.monotonic_ms()
         self._away_ms = {tag: self._away_ms.get(tag, now_ms) for tag in self._state.away()}
         if now < self._looked_at:

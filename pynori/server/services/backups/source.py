@@ -1,4 +1,9 @@
-"""An open database as the source of a backup. It reads what this node has, so it needs no majority."""
+"""Presents an open database as the source of a backup.
+
+A backup runs in a thread, and asks its source for a `Moment`: a snapshot of the documents, together with the record,
+identities and compare-exchange values of the same time. The moment is taken on the event loop. It reads only what this
+node has, so it needs no majority.
+"""
 
 from __future__ import annotations
 
@@ -24,12 +29,12 @@ from pynori.server.databases.open_database import OpenDatabase
 
 
 def source_of(opened: OpenDatabase, state: ClusterState, clock: Clock | None = None) -> Source:
-    """Called on the event loop."""
+    """Return the backup source for an open database. Call this on the event loop."""
     return ServedSource(opened, state, clock or SystemClock())
 
 
 def doubt_about(opened: OpenDatabase, state: ClusterState) -> str:
-    """Why a backup made here and now may not be the database's latest state; "": there is no reason."""
+    """Return why a backup made here and now might not hold the database's latest state, or "" if it would."""
     if state.driver.is_cut_off:
         return WITHOUT_MAJORITY
     if state.node_tag not in Topology.of_record(opened.record).members:
@@ -40,14 +45,14 @@ def doubt_about(opened: OpenDatabase, state: ClusterState) -> str:
 
 
 class ServedSource(Source):
-    """An instance on this node. It is made on the event loop."""
+    """An instance on this node as the source of a backup. It must be created on the event loop."""
 
     def __init__(self, opened: OpenDatabase, state: ClusterState, clock: Clock) -> None:
         database = opened.database
         super().__init__(
             opened.name, database.id, state.node_tag, database.options.key, database.snapshot, opened.indexes.directory
         )
-        self.check: Check = go_on  # ends the wait for a moment
+        self.check: Check = go_on  # Called while `moment` waits. It raises to cancel the wait.
         self._opened = opened
         self._state = state
         self._clock = clock

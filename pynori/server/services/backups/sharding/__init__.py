@@ -1,1 +1,1 @@
-"""The backup of a sharded database: each shard's part, and the whole that one node writes."""
+"""Backups of sharded databases. `part` runs on each shard, and `whole` on the node that writes the files."""

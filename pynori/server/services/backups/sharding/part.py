@@ -1,4 +1,12 @@
-"""A shard's side of the backup of a sharded database: it makes its part, and streams that to the node that writes."""
+"""A shard's side of the backup of a sharded database.
+
+The node that writes the backup (`whole.py`) makes two calls to each shard, both with a `PartOrder`. IS_NEEDED asks
+whether the shard has changed since the previous backup. WRITE has the shard produce its *part*, which is a backup file
+of its own rows, and stream the bytes back.
+
+All parts must end at the same *cut*, a set of snapshots in which no batch is half applied. The writing node coordinates
+the cut through a stream of messages to each shard, called `orders` here.
+"""
 
 from __future__ import annotations
 
@@ -34,18 +42,21 @@ IS_NEEDED: Final = "is backup needed"
 
 
 class PartOrder(msgspec.Struct, frozen=True):
-    """What a shard is asked for."""
+    """The parameters with which a shard is asked to write its part."""
 
     began_at: datetime
     folder: str
     previous: Summary | None  # the shard's last part in that folder
     has_indexes: bool
-    key: str  # in base64; "": that of the database, if it has one
+    key: str  # The encryption key in base64, or "" to use the database's key, if it has one.
     in_the_clear: bool
 
 
 class _ShardSource(ServedSource):
-    """A shard without what the manifest has. Unless it has `orders`, its moment is not that of the other shards."""
+    """A shard as the source of a backup. It leaves out the cluster-wide data, which goes into the manifest.
+
+    With `orders`, the snapshot is taken at the cut. Without them, it is taken at once, independently of other shards.
+    """
 
     def __init__(self, opened: OpenDatabase, state: ClusterState, clock: Clock, orders: Items | None) -> None:
         super().__init__(opened, state, clock)
@@ -92,6 +103,7 @@ def _begin_part(source: _ShardSource, shard: int, order: PartOrder) -> Backup:
 
 
 async def serve_is_needed(state: ClusterState, clock: Clock, opened: OpenDatabase, sent_order: Any) -> bool:
+    """Handle the call IS_NEEDED: return whether this shard has anything new to back up."""
     source = _ShardSource(opened, state, clock, None)
     shard = _number_of(opened)
     order = msgspec.convert(sent_order, PartOrder)
@@ -99,12 +111,16 @@ async def serve_is_needed(state: ClusterState, clock: Clock, opened: OpenDatabas
 
 
 def serve_part(state: ClusterState, clock: Clock, opened: OpenDatabase, orders: Items, sent_order: Any) -> Streamed:
+    """Handle the call WRITE: start writing this shard's part, and return the stream of its bytes."""
     source = _ShardSource(opened, state, clock, orders)
     return Streamed(None, _PartStream(opened, source, msgspec.convert(sent_order, PartOrder)))
 
 
 class _PartStream(AsyncIterator[Any]):
-    """The bytes of a part, each piece with the number of rows so far, and at last its summary."""
+    """Yields a part as pairs of some bytes and the number of rows so far, and finally its `Summary`.
+
+    A thread writes the part into a queue of one item, so it advances only as fast as the receiver reads.
+    """
 
     def __init__(self, opened: OpenDatabase, source: _ShardSource, order: PartOrder) -> None:
         self._source = source

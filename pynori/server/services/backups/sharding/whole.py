@@ -1,7 +1,12 @@
-"""The backup of a sharded database, on the node that writes it: one part from each shard, and then the manifest.
+"""Writes the backup of a sharded database: one part from each shard, and then the manifest.
 
-All files pass through this node, so a local folder gets the whole backup. The parts end at one cut
-(`sharding/cuts.py`). The manifest is written last, so a backup that can be found is complete.
+A *part* is a backup file with the rows of one shard, which the shard streams to this node (`part.py`). The *manifest*
+lists the parts, and holds the data that the cluster keeps for the whole database: its record, identities and
+compare-exchange values.
+
+All files pass through this node, so a local folder gets the whole backup. The parts end at one *cut*, a set of
+snapshots in which no batch is half applied (`sharding/cuts.py`). The manifest is written last, so any backup that can
+be found is complete.
 """
 
 from __future__ import annotations
@@ -43,12 +48,15 @@ from pynori.sharding.shards import Shards, together
 
 
 class ShardedSource(ServedSource):
-    """A sharded database with one version of its map. Its moments have what the cluster keeps of it, and no rows."""
+    """The source of the manifest: a sharded database under one version of its shard map.
+
+    Its moments contain only the data from the cluster's state, and no rows.
+    """
 
     def __init__(
         self, opened: OpenDatabase, shards: Shards, databases: Databases, state: ClusterState, clock: Clock
     ) -> None:
-        """opened: any instance of the database on this node."""
+        """`opened` may be any instance of the database on this node."""
         super().__init__(opened, state, clock)
         self.name = shards.map.name
         self.database_id = shards.map.id
@@ -63,7 +71,7 @@ class ShardedSource(ServedSource):
         return moment
 
     async def latest_moment(self, stack: ExitStack) -> Moment:
-        """Return a moment that no shard has gone beyond."""
+        """Return a moment whose raft index is at least as high as the one that any shard has applied."""
         await latest_index(self._databases, self._state)
         return await self._moment(stack)
 
@@ -92,7 +100,7 @@ class ShardedBackup(Backup):
         previous: Summary | None,
         checks_chains: bool,
     ) -> None:
-        """checks_chains: a part is continued only if all files of its chain are there."""
+        """If `checks_chains` is set, a shard's part is continued only if all earlier files of its chain exist."""
         in_the_clear = configuration.encryption == "None"
         has_indexes = configuration.has_indexes
         super().__init__(
@@ -126,6 +134,7 @@ class ShardedBackup(Backup):
         return None
 
     def is_needed(self) -> bool:
+        """Return whether the cluster's data or any shard has changed since the previous backup."""
         source = self._source
         if self._previous is None or len(self._previous.parts) != len(source.members):
             return True
@@ -163,7 +172,7 @@ class ShardedBackup(Backup):
         """Write what each shard sends into its file, and return the summaries. `stack` keeps the moment of the cut."""
         loop = self._source.loop
         pieces: asyncio.Queue[tuple[int, bytes, int] | None] = asyncio.Queue()
-        room = asyncio.Semaphore(len(files))  # for pieces that wait in memory
+        room = asyncio.Semaphore(len(files))  # Limits the number of pieces that wait in memory.
         receiving = asyncio.run_coroutine_threadsafe(self._receive_all(pieces, room, stack), loop)
         row_counts = [0] * len(files)
         try:
@@ -181,7 +190,7 @@ class ShardedBackup(Backup):
     async def _receive_all(
         self, pieces: asyncio.Queue[Any], room: asyncio.Semaphore, stack: ExitStack
     ) -> list[Summary]:
-        """Put the pieces of all shards into a queue, and then None."""
+        """Put the pieces of all shards into a queue, followed by None, and return the summaries of the parts."""
         source = self._source
 
         async def choose_index() -> int:
@@ -204,6 +213,7 @@ class ShardedBackup(Backup):
             await close_streams(streams)
 
     def _summary(self, moment: Moment, blocks: bytes, summaries: list[Summary]) -> Summary:
+        """Return the summary of the manifest, which combines those of the parts."""
         source, previous = self._source, self._previous
         counts: change_vectors.Counts = {}
         for summary in summaries:
