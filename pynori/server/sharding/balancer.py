@@ -1,6 +1,9 @@
-"""Splits shards that have grown too large, and moves shards to new or emptier nodes. The cluster's leader does this.
+"""Splits shards that have grown too large, and moves shards to new or emptier nodes.
 
-It changes one thing in a database at a time, and only while all nodes respond and the database is otherwise at rest.
+The balancer runs on every node, but acts only on the cluster's leader. In each round, it starts at most one change in
+each sharded database: a move if one evens out the instances, and otherwise a split. It does so only while all nodes
+respond and the database is *at rest*, which means that all its shards are serving and none is being filled, moved or
+repaired.
 """
 
 from __future__ import annotations
@@ -35,11 +38,12 @@ PAUSE: Final = timedelta(hours=1)  # after a change that was cancelled or has fa
 
 
 async def serve_median(opened: OpenDatabase) -> int | None:
+    """Return the bucket that divides a shard's documents in half, judged by a sample, or None if there is none."""
     return median_bucket(await asyncio.to_thread(sampled_buckets, opened.database))
 
 
 class Balancer:
-    """Belongs to one event loop."""
+    """The balancer of one node. Belongs to one event loop."""
 
     def __init__(
         self,
@@ -77,6 +81,7 @@ class Balancer:
             await self._split(shard_map, balancing, problems)
 
     def _may_change(self, shard_map: ShardMap) -> bool:
+        """Return whether the balancer may start a change in this database now."""
         state = self._state
         if not state.driver.is_leader or state.decisions.are_suspended or state.away():
             return False

@@ -1,8 +1,11 @@
-"""Runs the calls that shards and orchestrators make on the instances of this node.
+"""Dispatches the calls that are made on this node's instances of shards.
 
-A call has a name, and a handler that gets the open database and the arguments. A handler returns a value that
-MessagePack can carry, an awaitable for one, or `Streamed`. A call from this node gets the same values as one from
-another node would, so that no handler works only on a single server.
+A caller is another shard or an *orchestrator*, which is the node that handles a client's request for a whole sharded
+database. Each call has a name, and a registered handler that gets the open database and the arguments. A handler
+returns a value that MessagePack can encode, an awaitable for one, or `Streamed`.
+
+The arguments and results of a local call are encoded and decoded just like those of a remote one. That way, no handler
+can work on a single server and then fail in a cluster.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ Handler = Callable[..., Any]
 
 
 class Needs(Enum):
-    """What an instance must be to take a call."""
+    """The state that an instance must be in to accept a call, from the strictest to the most lenient."""
 
     SERVING = "it serves its buckets now"
     CURRENT = "it could serve them, though it may lag behind a sibling; a task runs on one node, and needs no more"
@@ -39,7 +42,7 @@ class ShardCalls:
     """The handlers of one node. Belongs to one event loop."""
 
     def __init__(self, databases: OpenDatabases) -> None:
-        self.is_stopping = False  # the requests of other nodes have to wait
+        self.is_stopping = False  # While set, calls from other nodes are refused, except those with Needs.OPEN.
         self._databases = databases
         self._handlers: dict[str, _Registered] = {}
         self._node_handlers: dict[str, Handler] = {}
@@ -55,7 +58,10 @@ class ShardCalls:
         self._node_handlers[name] = handler
 
     def find(self, name: str, group_id: str, needs: Needs = Needs.SERVING) -> OpenDatabase:
-        """Return this node's instance of a group. Raises an Unavailable, after which nothing has happened."""
+        """Return this node's instance of a group, if it is in the state that `needs` asks for.
+
+        Otherwise raise a subclass of Unavailable, which tells the caller that the call has had no effect.
+        """
         databases = self._databases
         try:
             opened = databases.find_for_siblings(name) if needs is Needs.OPEN else databases.find(name)
@@ -74,10 +80,10 @@ class ShardCalls:
         return opened
 
     def serve_peer(self, name: str, addressed: Sequence[Any], input: Items | None) -> Any:
-        """Run a call that another node has sent.
+        """Run a call that another node has sent, or that `serve_here` passes on.
 
-        addressed: the name and id of the group, the stamp of its topology as the caller knows it, and the arguments.
-        A call of this node has no stamp.
+        `addressed` holds the name and id of the group, the *stamp* (version) of its topology as the caller knows it,
+        and the arguments. For a local call, the stamp is None.
         """
         group_name, group_id, stamp, arguments = addressed
         if name in self._node_handlers:
@@ -108,6 +114,7 @@ class ShardCalls:
 
 
 def _as_sent(value: Any) -> Any:
+    """Return a value as it would arrive over the network."""
     return decode(encode(value))
 
 

@@ -1,9 +1,12 @@
-"""A shard's side of a client of the changes API that is connected to the whole sharded database, on any node.
+"""A shard's side of the changes API, for a client that watches a whole sharded database.
 
-A session is an ordinary watcher of the shard's feed. With its messages it reports a position: a change vector of the
-versions that it has passed. A session on another instance, or on a successor, first sends what that does not count.
+The node to which the client has connected opens a *session* with each shard (`change_watchers.py`). A session is an
+ordinary watcher of the shard's `ChangeFeed`. Along with its messages it reports a *position*: a change vector that
+covers the versions it has passed. When the shard fails over or is replaced, the next session starts from that position,
+and first sends the changes that the position does not cover.
 
-Operations belong to no shard, so each node reports those of all its instances of the database in a stream of its own.
+Operations belong to no shard. Each node therefore reports the operations of all its instances of the database in a
+separate stream.
 """
 
 from __future__ import annotations
@@ -50,7 +53,7 @@ class Report(msgspec.Struct, array_like=True, frozen=True):
     """One item of a session's stream."""
 
     messages: list[bytes]
-    command_count: int  # that the session has carried out
+    command_count: int  # The number of commands that the session has carried out.
     position: Position | None  # None while it catches up
 
 
@@ -62,7 +65,10 @@ def present_position(opened: OpenDatabase) -> Position:
 
 
 def watch(opened: OpenDatabase, commands: Items, topics: list[Topic], positions: list[Any]) -> Streamed:
-    """Begin a session from some positions, or without any from now. A command is (is_watched, subject, name)."""
+    """Begin a session that watches `topics`, starting from `positions`, or from now if there are none.
+
+    `commands` is a stream of (is_watched, subject, name), with which the caller adds and removes topics later.
+    """
     opened.changes.check_room()
     session = _Session(opened, commands, topics, msgspec.convert(positions, list[Position]))
     return Streamed(session.position, session)
@@ -98,7 +104,9 @@ class _Backlog:
 
 
 class _Session(AsyncIterator[Report]):
-    url = ""  # the client's node reports changes of the topology
+    """A watcher of one shard's feed, whose messages the caller pulls as a stream of `Report`."""
+
+    url = ""  # Not needed: the client's own node reports changes of the topology.
 
     def __init__(
         self, opened: OpenDatabase, commands: Items, topics: Sequence[Topic], positions: Sequence[Position]
@@ -132,6 +140,7 @@ class _Session(AsyncIterator[Report]):
         return False
 
     async def _obey(self, commands: Items) -> None:
+        """Add and remove topics as the caller's commands arrive."""
         try:
             async for is_watched, subject, name in commands:
                 (self._feed.watch if is_watched else self._feed.unwatch)(self, subject, name)
@@ -142,6 +151,12 @@ class _Session(AsyncIterator[Report]):
 
     @property
     def position(self) -> Position | None:
+        """The position that has been reported up to, or None while the session is still catching up.
+
+        The database's current vector may cover changes that the feed has not reported yet. The session therefore notes
+        a *milestone*, which is the vector and the last etag at some time, and uses that vector only once the feed has
+        passed that etag.
+        """
         if self._caught_up < self._missed_until:
             return None
         database, reported_etag = self._database, self._feed.reported_etag
@@ -170,12 +185,13 @@ class _Session(AsyncIterator[Report]):
         return Report(backlog.take(), self._command_count, self.position)
 
     async def _catch_up(self) -> None:
-        """Go on reading what the positions do not count, until there is something to report."""
+        """Reread the changes that the starting positions do not cover, until there is something to report."""
         while self._caught_up < self._missed_until and not self._backlog.changed.is_set():
             self._caught_up = self._feed.report_again(self, self._caught_up, self._missed_until, self._is_missed)
             await asyncio.sleep(0)
 
     def _is_missed(self, change: StreamItem | Departure) -> bool:
+        """Return whether the client has not heard of a change, according to the position for its bucket."""
         bucket = id_bucket(change.id)
         seen = next((own.seen for own in self._positions if sharding.contains(own.buckets, bucket)), {})
         return change.etag > seen.get(self._database.id, 0) and not covers(seen, counts_of(change.change_vector))

@@ -1,7 +1,11 @@
 """Serves a client of the changes API from all shards of a database, on the node to which it has connected.
 
-The node keeps a session with each shard (`change_sessions.py`). When a shard fails over or is replaced, the next
-session goes on from the last one's position. If that is impossible, the client's connection is closed with the reason.
+The node keeps a session with each shard (`change_sessions.py`), passes the client's watch commands to all of them, and
+forwards their messages. Each session reports a *position*, which says how far the client has heard of the documents in
+its buckets. When a shard fails over or is replaced, the next session resumes from that position. If that is impossible,
+the client's connection is closed with the reason.
+
+Operations are followed by node and not by shard. Changes of the topology are noticed by this node itself.
 """
 
 from __future__ import annotations
@@ -51,7 +55,7 @@ class _Link:
     def __init__(self, shard: Shard) -> None:
         self.shard = shard
         self.commands = Commands()
-        self.sent_count = 0  # of commands
+        self.sent_count = 0  # The number of commands sent. `done_count` is how many the session has carried out.
         self.done_count = 0
         self.is_open = True
         self.reports: Items | None = None
@@ -61,7 +65,7 @@ class JoinedChanges:
     """The topics of one client, and its sessions. Belongs to one event loop."""
 
     def __init__(self, shards: Shards, state: ClusterState, client: Client, positions: Sequence[Position]) -> None:
-        """positions: those of all shards when the client connected."""
+        """`positions` are those of all shards at the time when the client connected."""
         self._shards = shards
         self._state = state
         self._client = client
@@ -69,12 +73,13 @@ class JoinedChanges:
         self._connected_at = self._loop.time()
         self._positions = list(positions)  # no two have the same bucket
         self._topics: set[Topic] = set()
-        self._links: dict[str, _Link] = {}  # by the id of the group; empty until the first topic of shards
+        # By the id of the group. It is empty until the client watches something that the shards report.
+        self._links: dict[str, _Link] = {}
         self._operations: dict[str, Items] = {}  # the stream of each node's operations
         self._topology_etag = state.shapes.sharded_topology_etag(shards.map)
         self._database_id = shards.map.id
         self._changed = asyncio.Event()
-        self._turn = asyncio.Lock()  # of a command, or of a change of the sessions
+        self._turn = asyncio.Lock()  # Held while a command is carried out, or sessions are opened.
         self._tasks = Tasks()
         self._tasks.start(f"watcher of {shards.database}", self._look())
 
@@ -101,6 +106,7 @@ class JoinedChanges:
                 await self._tell_shards((is_watched, *topic))
 
     async def _tell_shards(self, command: tuple[bool, str, str]) -> None:
+        """Send a command to all open sessions, wait until they have carried it out, and open any missing ones."""
         links = list(self._links.values())
         for link in links:
             link.sent_count += 1
@@ -128,7 +134,10 @@ class JoinedChanges:
             self._client.end(error.message)
 
     async def _open_missing(self) -> None:
-        """A shard's buckets get a new session only when the sessions of its predecessors have ended."""
+        """Open a session with each shard whose buckets have none.
+
+        A new shard thus gets its session only after the sessions of the shards that it replaces have ended.
+        """
         for shard in self._map().all_shards():
             open_links = (link for link in self._links.values() if link.is_open)
             if shard.buckets and not any(
@@ -151,6 +160,7 @@ class JoinedChanges:
         self._tasks.start(f"changes of {shard.name}", self._listen(link, reports))
 
     def _note(self, position: Position | None) -> None:
+        """Record a session's position, in place of the earlier positions for its buckets."""
         if position is None:
             return
         rests = [(sharding.difference(own.buckets, position.buckets), own) for own in self._positions]
@@ -158,6 +168,7 @@ class JoinedChanges:
         self._positions.append(position)
 
     async def _listen(self, link: _Link, reports: Items) -> None:
+        """Forward the reports of a session. When it ends, open a session with whatever serves its buckets next."""
         try:
             async for item in reports:
                 report = msgspec.convert(item, Report)
@@ -216,7 +227,7 @@ class JoinedChanges:
                         await self._adopt_operations(node, items)
 
     async def _adopt_operations(self, node: str, items: Items) -> None:
-        if node in self._operations:  # a command and a look have met
+        if node in self._operations:  # A command and the periodic check have both opened a stream.
             await close_items(items)
             return
         self._operations[node] = items

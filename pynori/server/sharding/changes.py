@@ -1,4 +1,15 @@
-"""What operators change about sharded databases: they create and delete them, add shards, and start reshardings."""
+"""Carries out operators' commands on sharded databases: creating them, adding shards, and resharding.
+
+A *resharding* replaces some groups, the *sources*, by new groups that hold the same buckets between them. It is started
+in three steps:
+
+- `division`, `split`, `merge` or `bucket_move` describes it as a `Change`.
+- `plan` chooses nodes with room for the new groups, and returns a `Plan`. Nothing has changed yet.
+- `begin` proposes the plan to the cluster, whose leader then drives the copy and the switch.
+
+The functions at the end read and write the `Sharding` field with which RavenDB's clients ask for a sharded database.
+This module has nothing to do with the changes API, which is in `change_watchers.py`.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +43,8 @@ from pynori.server.sharding.definitions import check_loads, check_shardable
 from pynori.server.sharding.room import NewShard, Room, estimate_sizes, survey
 from pynori.sharding.shards import Network
 
-CANCELLED_AT: Final = "MoveCancelledAt"  # in `ShardedDatabase`; the balancer then pauses
+# The field of `ShardedDatabase` that says when moves were last cancelled. The balancer pauses after that.
+CANCELLED_AT: Final = "MoveCancelledAt"
 
 Wanted = tuple[Buckets, Sequence[str]]  # the buckets of a new group, and the nodes that a client has named for it
 
@@ -45,7 +57,7 @@ class Change:
     sources: Sequence[Shard]
     wanted: Sequence[Wanted]
     reason: str
-    replication_factor: int = 0  # 0: the highest of the sources
+    replication_factor: int = 0  # 0 means the highest replication factor among the sources.
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,9 +179,9 @@ class ShardChanges:
         return Change(name, [*losers, receiver], wanted, reason)
 
     async def plan(self, change: Change, nodes: Sequence[str] = ()) -> Plan:
-        """Place the new shards where they fit, without changing anything. Raises why the change is not possible.
+        """Choose the nodes of the new shards without changing anything. Raises an error if the change is impossible.
 
-        nodes: the only ones that may get new shards. By default, any may.
+        If `nodes` is given, only those nodes may get new shards.
         """
         await self.require_upgrade()
         name = change.name
@@ -237,7 +249,7 @@ class ShardChanges:
 
         await self._state.records.update(shard_map.record_name, change)
 
-    # ------------------------------------------------------------ their parts
+    # ------------------------------------------------------------ helpers
 
     def _validate_nodes(self, nodes: Sequence[str], factor: int) -> set[str]:
         """Return the nodes that an operator has named for new shards. Raises InvalidArgument."""
@@ -284,10 +296,15 @@ class ShardChanges:
         sizes: Sequence[int],
         among: Collection[str] | None = None,
     ) -> tuple[list[list[str]], Room]:
-        """Choose the nodes of new groups with these sizes in bytes. Also return the room that the nodes have now."""
+        """Choose the nodes of new groups, and return them together with the room that the nodes have now.
+
+        `sizes` are the groups' expected sizes in bytes, and `staying` are the shards that are not replaced. `among`
+        restricts the choice of nodes.
+        """
         nodes = topology.nodes(self._state.topology)
         open_nodes = self._state.sharded.open_nodes(name)
-        preferred = among or (open_nodes if len(open_nodes) >= factor else nodes)  # the number of copies comes first
+        # Use all nodes if the open ones are too few for the replication factor.
+        preferred = among or (open_nodes if len(open_nodes) >= factor else nodes)
         tags = {*preferred, *(tag for _, named in wanted for tag in named if tag in nodes)}
         is_settled = all(named for _, named in wanted) and not any(sizes)
         room = Room(dict.fromkeys(tags)) if is_settled else await survey(self._network, tags)
@@ -307,7 +324,7 @@ class ShardChanges:
     async def _empty_groups(
         self, record: Mapping[str, Any], factor: int, wanted: Sequence[Wanted], staying: Sequence[Shard]
     ) -> list[dict[str, Any]]:
-        """Place new groups that get no copy of others, and return them as `_groups` does."""
+        """Place new groups that start empty, and return them as `_groups` does."""
         placed, _ = await self._place(record["DatabaseName"], factor, wanted, staying, [0] * len(wanted))
         return await self._groups(record, [buckets for buckets, _ in wanted], placed)
 
@@ -381,7 +398,10 @@ def with_shards(record: Record, shards: Sequence[Mapping[str, Any]]) -> Record:
 
 
 def _asked_shards(asked: Mapping[str, Any]) -> tuple[list[int], list[Wanted], bool]:
-    """Return the numbers of the shards in a `Sharding`, their buckets and nodes, and whether instances are replaced."""
+    """Validate a client's `Sharding`, and return the shard numbers, their buckets and nodes, and a flag.
+
+    The flag says whether any shard asks for dynamic distribution, in which the cluster replaces lost instances.
+    """
     if asked.get("Prefixed"):
         raise NotSupportedInSharding("sharding by prefix is not supported. Use '$' in ids to keep documents together.")
     shards = asked["Shards"]

@@ -1,4 +1,4 @@
-"""The input of a call that lasts: the commands that its caller gives while it reads the call's events."""
+"""The input stream of a long-running call to a shard, through which the caller sends commands during the call."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any
 
 
 class Commands(AsyncIterator[Any]):
-    """An endless stream. Its owner bounds it, by waiting for the event that follows each command."""
+    """An endless stream of commands. The queue needs no limit, since its owner waits for each command's response."""
 
     def __init__(self) -> None:
         self._queue: asyncio.Queue[Any] = asyncio.Queue()

@@ -1,4 +1,14 @@
-"""A server's part in a cut (`sharding/cuts.py`): as one of the shards, and as the node that asks for it."""
+"""A shard's side of a *cut*: a snapshot of each shard, taken so that no batch is applied in only some of them.
+
+Exports and backups read a cut. The node that wants it (`pynori/sharding/cuts.py`) steers each shard through a stream of
+three `orders`:
+
+- After the first, the shard refuses new parts of multi-shard batches, and finishes those that it has.
+- After the second, it stops applying cluster-wide transactions.
+- The third is a raft index. The shard applies the transactions up to that index, and takes its snapshot.
+
+A shard gives up the cut after HOLD_S_MAX. The node that wants the cut gets the raft index from `latest_index`.
+"""
 
 from __future__ import annotations
 
@@ -83,11 +93,15 @@ class _Hold:
 
 
 async def _until_without_parts(instance: ShardInstance) -> None:
+    """Wait until the instance has no unfinished part of a multi-shard batch, in any role."""
     while instance.intents or instance.copies or instance.coordinator.own_part_count:
         await asyncio.sleep(POLL_S)
 
 
 async def latest_index(databases: Databases, state: ClusterState) -> int:
-    """Return a raft index that no node was beyond when the call began, unless this one lacks a majority."""
+    """Return a raft index that is at least as high as any node's was when this call began.
+
+    Without a majority that cannot be ensured, and the result is merely this node's own index.
+    """
     await databases.catch_up("")
     return state.raft_index

@@ -1,4 +1,8 @@
-"""Refuses the definitions that would give wrong results in a sharded database."""
+"""Refuses the definitions of indexes and tasks that would give wrong results in a sharded database.
+
+`check_shardable` looks at the definitions alone. `check_loads` runs before an unsharded database is converted, and
+looks at the data: an index of a shard can load only documents in the same bucket as the one being indexed.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +21,7 @@ from pynori.indexes.shard_loads import RULE, first_stray
 from pynori.server.databases.databases import Databases
 from pynori.server.tasks.sharding import task_refusals
 
-INDEX_WAIT_S: Final = 15.0  # for an index that loads documents, before a conversion
+INDEX_WAIT_S: Final = 15.0  # How long a conversion waits for an index that loads documents to catch up.
 
 
 def check_shardable(record: Mapping[str, Any], corrections: Corrections) -> None:
@@ -70,6 +74,7 @@ def _find_load_across_buckets(index: Index, database: Database) -> tuple[str, st
 
 
 def _loads(index: Index) -> Iterator[tuple[str, list[str]]]:
+    """Yield the id of each document for which an index has loaded others, with the ids of those."""
     if index.references is None:
         return
     with index.read() as snapshot:

@@ -1,4 +1,16 @@
-"""An instance's side of handing a shard over: its reports, the take-over of a target, and the end of a retired one."""
+"""What an instance does when a shard's documents are handed over to other instances.
+
+Most functions here handle calls from other nodes. They serve three procedures:
+
+- In a resharding, the leader polls `report` on the old groups (the *sources*) and the new ones (the *targets*). Before
+  the switch, `adopt_vector` and `take_over` prepare the targets to serve.
+- After the switch, the sources are *retired*. `release_if_done` has such an instance deleted once the shards that
+  replaced it, its *successors*, have all of its writes.
+- When a preferred Member returns after a failure, it calls `send_missed_writes` on the Members that served in its
+  place.
+
+A *fence* is the state just before the switch, in which a source holds new requests back.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +40,11 @@ LINK_S_MAX = 1.0  # for which a step of a catch-up waits for a link to open
 
 
 async def report(opened: OpenDatabase) -> Report:
-    """Return the report of an instance. If it takes no writes, that comes after all that were on their way."""
+    """Return the state of an instance, by which the leader decides the next step of a resharding.
+
+    If the instance is fenced or is leaving its group, the writes in progress are finished first, so that the report
+    includes them.
+    """
     database, instance = opened.database, opened.shard.instance
     assert instance is not None
     await instance.copies.drop_applied()
@@ -59,7 +75,11 @@ async def report(opened: OpenDatabase) -> Report:
 
 
 async def send_missed_writes(opened: OpenDatabase, node: str, stamp: int, vector: str, defers: bool) -> bool:
-    """Send to an earlier Member for one step of its `CatchUp`. Return whether it still lacks writes afterwards."""
+    """Send writes to the returning Member on `node`, for the duration of one step of its `CatchUp`.
+
+    `stamp` is the version of the topology that it knows, and `vector` is its change vector. Returns whether it still
+    lacks writes afterwards.
+    """
     instance = opened.shard.instance
     assert instance is not None
     if instance.shard.stamp < stamp:  # it may still take itself to be the first
@@ -69,7 +89,10 @@ async def send_missed_writes(opened: OpenDatabase, node: str, stamp: int, vector
 
 
 async def _send_for_a_step(opened: OpenDatabase, node: str, vector: str) -> bool:
-    """Return whether the instance on a node, which has a change vector, has all versions of this one in the end."""
+    """Replicate to `node` for up to STEP_S, and return whether it then has all versions of this instance.
+
+    `vector` is the change vector of the instance on that node.
+    """
     database, replication = opened.database, opened.replication
     loop = asyncio.get_running_loop()
     deadline = loop.time() + STEP_S
@@ -84,9 +107,10 @@ async def _send_for_a_step(opened: OpenDatabase, node: str, vector: str) -> bool
 
 
 async def _has_other_versions(database: Database, etag: int, vector: str, deadline: float) -> bool:
-    """Return whether an instance has an item after an etag that a change vector does not count.
+    """Return whether the database has an item after `etag` that the change vector `vector` does not cover.
 
-    If there is no time to look at all items, its own vector decides. That may count versions of other databases.
+    If the deadline passes before all items are checked, the database's own vector is compared instead. That is less
+    exact, because it may count versions of other databases.
     """
     read = partial(database.outgoing, bytes_max=1)
     while asyncio.get_running_loop().time() < deadline:
@@ -119,7 +143,7 @@ async def index_output(opened: OpenDatabase) -> list[str]:
 
 
 async def adopt_vector(opened: OpenDatabase, vector: str) -> None:
-    """Count a change vector as received in an instance of a target."""
+    """Merge `vector` into the change vector of a target's instance, as if it had received all that it covers."""
     database, instance = opened.database, opened.shard.instance
     if instance is None or instance.shard.state is not State.FILLING:
         raise OperationFailed(f"'{opened.name}' is not being filled")
@@ -151,7 +175,10 @@ def _refuse_loads_across_buckets(opened: OpenDatabase) -> None:
 
 
 async def release_if_done(opened: OpenDatabase, shard_map: ShardMap, state: ClusterState) -> None:
-    """Have the cluster delete a retired instance, once nobody uses it and its successors have everything."""
+    """Have the cluster delete a retired instance, if nobody uses it and its successors have all of its writes.
+
+    Otherwise do nothing. The service calls this repeatedly.
+    """
     await opened.transactions.catch_up()
     database = opened.database
     vector = database.change_vector

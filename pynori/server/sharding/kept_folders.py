@@ -1,4 +1,8 @@
-"""Finds the folders that the deletion of a sharded database has kept. A new one of its name gets all or none."""
+"""Finds the folders that a soft deletion of a sharded database has left on the nodes.
+
+A new database of the same name takes over these folders. It must get those of all shards or of none, because it would
+otherwise silently lack a part of the documents.
+"""
 
 from __future__ import annotations
 
@@ -18,6 +22,7 @@ CALL: Final = "has folder"
 
 
 def serve(databases: Databases, state: ClusterState, name: str, *_: object) -> bool:
+    """Handle another node's call: return whether this node has a folder of that name which is not being deleted."""
     return databases.files.exist(name) and state.files.deleted_here(name) is None
 
 
@@ -62,6 +67,7 @@ async def refuse_unsharded_folder(state: ClusterState, network: Network, name: s
 
 
 async def _with_holders(state: ClusterState, network: Network, name: str, shard: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a shard's description, with only those Members that still have its folder."""
     group = sharding.group_name(name, shard["Number"])
     holders = []
     for node in shard["Members"]:

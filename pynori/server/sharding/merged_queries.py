@@ -1,7 +1,14 @@
-"""Runs a query for groups, facets or suggestions over all shards. An instance of any shard can do it for the others.
+"""Runs a query for groups, facets or suggestions over all shards. An instance of any shard can do so.
 
-The parts of the groups are reduced again into an index in memory, on which the unchanged query runs. That index is kept
-for as long as the indexes of the shards do not change.
+Such results combine documents of several shards, so the shards' results cannot simply be concatenated. `Merge` asks
+every shard for its partial results (`partial_results.py`), and combines them:
+
+- For a map-reduce index, each shard sends the *parts* of its groups, which are rows that the reduce accepts. They are
+  reduced again into an index in memory, on which the unchanged query then runs. That index is cached for as long as the
+  shards' indexes do not change.
+- For facets and suggestions, each shard sends *tallies*, which are its terms with their counts, to be added up.
+
+A `Source` describes the index that one shard has read.
 """
 
 from __future__ import annotations
@@ -60,7 +67,7 @@ if TYPE_CHECKING:
     from pynori.queries.results.series_query import SeriesResult
 
 ERRORS_CALL: Final = "merge errors"
-KEPT_INDEX_SIZE_BYTES_MIN: Final = limits.MIB  # with which even the smallest merged index counts in the cache
+KEPT_INDEX_SIZE_BYTES_MIN: Final = limits.MIB  # The least size that a merged index is charged in the cache.
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,7 +82,7 @@ _kept = LruCache[Hashable, _Merged](limits.SHARD_MERGE_CACHE_SIZE_BYTES)
 
 
 class MergedIndex(OpenIndex):
-    """Stands for the indexes of all shards. It has their groups, or else no entries."""
+    """Represents the indexes of all shards to a query. It holds their merged groups, or is empty for tallies."""
 
     __slots__ = ("_sources",)
 
@@ -141,7 +148,7 @@ def _ask(reads: BlockingReads, topic: str, snapshot: DocumentSnapshot, id: str, 
 async def plan_merged_query(
     server: Host, opened: OpenDatabase, request: QueryRequest, compare_exchange: CompareExchange, raft_index: int
 ) -> PlannedQuery:
-    """Do what `plan_query` does, for all shards of the database of an instance."""
+    """Plan a query as `plan_query` does, but over all shards of the database to which `opened` belongs."""
     clock = server.clock
     began_ms = clock.monotonic_ms()
     values = Values(request.parameters, clock.now(), compare_exchange, request.written, request.exact_numbers)
@@ -193,7 +200,11 @@ class Merge:
         self._in_thread = partial(server.query_threads.run, job=Job(opened.database.id))
 
     async def run(self) -> tuple[MergedIndex, Answers | None]:
-        """Return the merged index, and the facets or suggestions if that is not a map-reduce index."""
+        """Return the merged index, and for an index that is not map-reduce also the facets or suggestions.
+
+        The shards are asked again, with a refined question, if they have different definitions of the index, if one
+        needs all groups, or if the tallies depend on facts that were not known yet.
+        """
         subjects = await self._in_thread(self._read_subjects) if selects_by_terms(self._plan.query) else None
         question = self._question
         for _ in range(ROUNDS_MAX):
@@ -255,6 +266,7 @@ class Merge:
         return None if self._plan.requirements is None else to_build(self._plan.requirements, ())
 
     async def _merge_groups(self, definition: Definition, sources: list[Source], streams: list[Items]) -> MergedGroups:
+        """Reduce the shards' parts into an index in memory. On a cache hit, the streams are not read at all."""
         condition = None if self._question.wants_all_groups else key_condition(self._plan.query, definition)
         nodes = () if condition is None else walk(condition)
         parameters = [self._values.of(node) for node in nodes if isinstance(node, Parameter)]
@@ -276,7 +288,10 @@ class Merge:
         return merged.groups
 
     async def _report_errors(self, index_name: str, messages: list[str]) -> None:
-        """Have the first shard list the errors of a merge, whichever node has merged and whichever is asked later."""
+        """Send the errors of a merge to the Members of the first shard.
+
+        They are listed there, so that they can be found regardless of which node has merged.
+        """
         if not messages:
             return
         shard = self.shards.map.all_shards()[0]
@@ -295,6 +310,10 @@ class Merge:
 
 
 def _check_errors(sources: list[Source], groups: tuple[int, int] = (0, 0)) -> None:
+    """Raise an error if too many documents or groups of all shards together have failed to be indexed.
+
+    `groups` is the number of attempts and failures of the reduce. Nothing is checked while a shard is stale.
+    """
     if not any(source.is_stale for source in sources):
         check_shards(sources[0].name, [source.maps for source in sources], groups)
 

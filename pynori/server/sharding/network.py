@@ -1,4 +1,9 @@
-"""Carries calls to the instances of shards: on this node directly, and to others over one channel for each node."""
+"""Carries calls to the instances of shards, on this node or on others.
+
+A call to this node is passed directly to `calls.py`. For each other node, one channel is dialled on first use and
+shared by all calls. A call to a node that cannot be reached directly can be relayed through other nodes. The `Network`
+protocol in `pynori/sharding/` documents the public methods.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,7 @@ from pynori.sharding.shards import Instance
 OPERATION: Final = "sharding"  # "shards" is the channel of the key-value service
 VERSION: Final = 1
 RETRY_S: Final = 0.02  # the longest pause of a request that waits for a shard to move
-AWAY_DIAL_S: Final = 1.0  # for which a node is dialled that the cluster's own channel does not reach
+AWAY_DIAL_S: Final = 1.0  # How long to dial a node that the cluster's own channel cannot reach either.
 DISMISS_S_MAX: Final = 0.5  # for which a node that stops waits for the others to close their channels
 RELAY_CALL: Final = "relay"
 RELAYS_MAX: Final = 3  # the nodes that are asked at once to pass a call on
@@ -165,7 +170,7 @@ class ShardNetwork:
     def _dialled(self, node: str, dialling: asyncio.Task[Peer]) -> None:
         del self._dialling[node]
         if not dialling.cancelled():
-            dialling.exception()  # those who still wait get it
+            dialling.exception()  # Mark the error as retrieved. Callers that are still waiting get it too.
 
     def _forget(self, node: str, peer: Peer) -> None:
         if self._peers.get(node) is peer:
@@ -200,7 +205,10 @@ class ShardNetwork:
 
 
 async def _first_result(calls: Iterable[Awaitable[Any]]) -> Any:
-    """Return the result of the first call that succeeds. If all fail, raise the error of one that has got through."""
+    """Return the result of the first call that succeeds.
+
+    If all fail, prefer to raise DatabaseClosed, which shows that a call has reached its target.
+    """
     futures = [asyncio.ensure_future(call) for call in calls]
     errors: list[PynoriError] = []
     try:

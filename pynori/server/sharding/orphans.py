@@ -1,8 +1,11 @@
-"""Ends the counters, time series and attachments that replaced shards have left on deleted documents.
+"""Deletes the counters, time series and attachments that replaced shards have left on deleted documents.
 
-When a deletion meets a concurrent change of an extension, the instance that wrote the extension ends it, once it gets
-the tombstone. A retired instance gets nothing, so its successors do that for it. They wait until all retired instances
-have sent everything, because until then a row may belong to a later document of that id that is still on its way.
+One instance may delete a document while another concurrently changes one of its extensions. The extension's row is then
+an *orphan*. Normally the instance that wrote the row *ends* it, by writing its deletion, when the document's tombstone
+arrives. But an instance that a resharding has retired receives nothing, so the shards that replaced it do this instead.
+
+They wait until all retired instances have sent everything. Until then, a row may belong to a later document with the
+same id that has not arrived yet. A shard's *lineage* is the ids of the instances from which it descends.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from pynori.documents.kinds import Flag, Kind
 from pynori.documents.wire import counts_of
 from pynori.errors import PynoriError
 
-DONE_MARK: Final = "shard/orphans ended"  # a position
+DONE_MARK: Final = "shard/orphans ended"  # The name of a position of the database, which is 1 once this work is done.
 KINDS: Final = (Kind.ATTACHMENT, Kind.COUNTER, Kind.SERIES, Kind.SEGMENT)
 OWNERS_PER_STEP: Final = 1_000
 ROWS_PER_BATCH: Final = 1_000
@@ -58,11 +61,14 @@ async def _end_all(database: Database, writers: Collection[str]) -> None:
 def _next_orphans(
     database: Database, kind: Kind, after: str, writers: Collection[str]
 ) -> tuple[list[StreamItem], str | None]:
-    """Return the orphans of some ids behind `after`, and the last of those ids, or None at the end. Blocks."""
+    """Check the next ids after `after` that have extensions of a kind. Blocks.
+
+    Returns the orphans among their rows, and the last id checked, or None if there were no more ids.
+    """
     received = counts_of(database.change_vector)  # before the snapshot, which then has all of it
 
     def is_final(row: StreamItem) -> bool:
-        """Whether a document that the row's writers have given it to would be here by now."""
+        """Return whether any document that the row's writers knew of must have arrived here by now."""
         return all(id in writers or etag <= received.get(id, 0) for id, etag in counts_of(row.change_vector).items())
 
     with closing(database.snapshot()) as snapshot:
@@ -73,7 +79,7 @@ def _next_orphans(
 
 
 def _ending(database: Database, kind: Kind, rows: list[StreamItem]) -> Batch:
-    """Return the commands that end rows. The writer leaves one that has changed, or that has a document again."""
+    """Return a batch that deletes these rows. The writer skips a row that has changed or has a document again."""
     batch = database.batch()
     batch.flags = Flag.RESOLVED
     for row in rows:

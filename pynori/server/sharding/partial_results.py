@@ -1,7 +1,10 @@
-"""A shard's side of a query whose results are computed from many documents: its parts of groups, or its tallies.
+"""A shard's side of a query for groups, facets or suggestions, whose results `merged_queries.py` combines.
 
-The call returns what the shard would read, as a `Source`. The rows are read only if the caller pulls them, because it
-may have them already.
+For a map-reduce index, the shard sends the *parts* of its groups, which are rows that can be reduced again. For facets
+and suggestions it sends *tallies*, which are terms with their counts.
+
+The call first returns a `Source`, which identifies the shard's index and its version. The rows follow as a stream, and
+are read only if the caller pulls them, because the caller may have them cached.
 """
 
 from __future__ import annotations
@@ -74,7 +77,9 @@ class Source(msgspec.Struct, array_like=True):
     version: str  # changes with the entries
     last_etag: int  # of the documents
     is_stale: bool
-    needs_all_groups: bool  # only they show whether a range of times compares strings as text
+    # The query has a range of times over a field with other strings. How those compare can be decided only from all
+    # groups.
+    needs_all_groups: bool
     maps: tuple[int, int]  # as `OpenIndex.map_counts`
 
 
@@ -173,6 +178,9 @@ def _batches(rows: Iterator[Any]) -> Iterator[tuple[int, bytes]]:
 
 
 async def _from_threads(server: Host, job: Job, batches: Iterator[Any]) -> AsyncIterator[Any]:
-    """Yield what threads take from an iterator. An unfinished generator closes its snapshots when it is dropped."""
+    """Yield the items of a blocking iterator, each computed in a query thread.
+
+    If the caller stops early, the generator closes its snapshots when it is garbage-collected.
+    """
     while (batch := await server.query_threads.run(partial(next, batches, None), job)) is not None:
         yield batch

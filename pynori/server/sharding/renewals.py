@@ -1,7 +1,12 @@
-"""Lets a retired instance save the extensions of a document that it renewed while another instance expired it.
+"""Saves the extensions of a document that a retired instance renewed while another instance expired it.
 
-The write wins against the expiry. The instance that has the extensions writes them again when it gets their deletions,
-and so they return to the others. No link leads to a retired instance, so it fetches those deletions before it goes.
+When a write and an expiration of a document are concurrent, the write wins, and the expiration is *lost*. The
+expiration has also deleted the document's attachments, counters and time series, though. Normally those deletions are
+replicated to the instance that renewed the document, which responds by writing the extensions again, so that they
+return to all instances.
+
+An instance that a resharding has retired receives no replication. Before it is deleted, it therefore fetches those
+deletions from its *successors*, the shards that replaced it.
 """
 
 from __future__ import annotations
@@ -29,9 +34,10 @@ ROWS_PER_STEP: Final = 5_000
 
 
 async def fetch_lost_expiries(database: Database, shards: Shards, retired: Shard, successor: Shard) -> None:
-    """Apply the deletions of extensions that a successor has of expiries which have lost against a write.
+    """Fetch from a successor the deletions of extensions that lost expirations have made, and apply them.
 
-    The successor must have all documents of this instance. What is written again has yet to be sent to it.
+    The successor must already have all documents of this instance. Applying the deletions writes the extensions again,
+    and those writes still have to be replicated to the successor.
     """
     instance = Instance.of(successor, successor.members[0])
     for kind in KINDS:
@@ -45,7 +51,10 @@ async def fetch_lost_expiries(database: Database, shards: Shards, retired: Shard
 
 
 async def serve(opened: OpenDatabase, kind: int, etag: int, buckets: Buckets) -> tuple[list[bytes], int | None]:
-    """Return such deletions among some rows behind an etag, and the etag at which to go on, or None at the end."""
+    """Handle the call on a successor: check the next rows of a kind after `etag`, within `buckets`.
+
+    Returns the deletions by lost expirations as replication items, and the etag to continue from, or None at the end.
+    """
     return await asyncio.to_thread(_next_deletions, opened.database, Kind(kind), etag, sharding.union([buckets]))
 
 

@@ -42,16 +42,16 @@ Choose = Callable[[int, Sequence[str], Sequence[Sequence[str]]], list[str]]
 class NewShard:
     """A group that is to be placed."""
 
-    size_bytes: int  # that each instance is expected to take. 0: it stays empty.
+    size_bytes: int  # The expected size of each instance, or 0 if the group stays empty.
     copy_count: int
-    nodes: Sequence[str] = ()  # that it must be on
+    nodes: Sequence[str] = ()  # The nodes that it must be on, if any.
 
 
 @dataclass(frozen=True, slots=True)
 class Room:
     """The space for copies on some nodes."""
 
-    # By tag. None: the node does not tell, because it is silent, keeps its data in memory, or has version 0.3.0.
+    # By tag. None if the node gives no number, because it is silent, keeps its data in memory, or has version 0.3.0.
     spare_bytes: Mapping[str, int | None]
     silent: Collection[str] = ()
 
@@ -120,7 +120,10 @@ def megabytes(size_bytes: int) -> str:
 
 
 async def serve_room(databases: Databases, name: str, group_id: str, input: Any, in_bytes: bool = False) -> int | bool:
-    """Tell how many bytes copies may take here, or True if there is no limit. Version 0.3.0 asks whether any."""
+    """Handle the call: return how many bytes copies may take on this node, or True if there is no limit.
+
+    A caller of version 0.3.0 does not set `in_bytes`, and is told only whether there is any room.
+    """
     spare_bytes = await databases.measure_spare_bytes()
     if spare_bytes is None:
         return True
@@ -154,9 +157,10 @@ class _Measured(msgspec.Struct, array_like=True, frozen=True):
     contents: list[tuple[list[int], int]]
 
     def size_within(self, own: Buckets, buckets: Buckets) -> int:
-        """Return the bytes that some buckets need, for an instance that has the buckets `own`.
+        """Estimate the bytes that `buckets` take, in an instance that holds the buckets `own`.
 
-        Attachments count with their own sizes. The rest, which includes the indexes, is divided as the rows are.
+        Attachments count with their own sizes. The rest, which includes the indexes, is divided in proportion to the
+        rows.
         """
         if not sharding.difference(own, buckets):
             return self.size_bytes

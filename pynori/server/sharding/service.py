@@ -1,4 +1,13 @@
-"""The service of sharded databases: it serves the calls of other shards, and keeps reshardings moving."""
+"""The service that runs sharded databases on one node.
+
+It creates the network between shards and registers the calls that this node serves. Once a sharded database exists, it
+runs the balancer and a periodic loop, which
+
+- opens channels in advance to the nodes from which requests may have to fail over;
+- drives each resharding, if this node is the cluster's leader;
+- has the instances that a resharding has retired deleted, once they are no longer needed (`hand_over.py`); and
+- has new shards delete the orphaned extensions that they have inherited (`orphans.py`).
+"""
 
 from __future__ import annotations
 
@@ -45,7 +54,7 @@ from pynori.sharding.resharding import Resharding
 from pynori.sharding.shards import Shards
 
 LOOK_S: Final = 0.25
-# For which a retired instance stays at least. Clients may still ask it for the outcome of a write.
+# How long a retired instance stays at least. Clients may still ask it for the outcome of a write.
 RETIRED_S_MIN: Final = 3.0
 DRAIN_S_MAX: Final = 2.0  # for the forwarded requests in progress at a stop, while new ones wait
 PAST_OPERATIONS_MAX: Final = 64  # deleted instances whose operations can still be looked up
@@ -98,20 +107,23 @@ class ShardingService(Service):
                 yield opened
 
     def operations_with(self, database: str, id: int) -> Operations | None:
-        """Return the list that has an operation of a sharded database on this node, if one does."""
+        """Return the `Operations` on this node that know a sharded database's operation with this id, or None."""
         shard_map = self._state.sharded.maps.get(database.lower())
         lists = [opened.operations for opened in self.local_instances(database)]
         lists += [past for database_id, past in self._past_operations if shard_map and database_id == shard_map.id]
         return next((operations for operations in lists if operations.owner(id) is not None), None)
 
     def announced(self) -> None:
-        """This node knows its address now, at which its instances feed each other."""
+        """Update the links of the local instances, now that this node knows its own address."""
         for shard_map in self._state.sharded.all():
             for opened in self.local_instances(shard_map.name):
                 opened.follow_other_groups()
 
     def _state_changed(self, changed: Changed) -> None:
-        """The links and the tombstones of an instance also depend on the records of the other groups."""
+        """When a group's record changes, update the local instances of the database's other groups.
+
+        Their links and tombstones depend on that record too.
+        """
         maps = self._state.sharded.maps
         if maps:
             self._has_shards.set()
@@ -158,6 +170,7 @@ class ShardingService(Service):
         self.network.connect_to(dict.fromkeys(node for shard in shards for node in shard.members[:-1]))
 
     def _drive_reshardings(self) -> None:
+        """On the leader, keep a task running for each resharding. On any other node, cancel those tasks."""
         maps = self._state.sharded.all() if self._state.driver.is_leader else []
         wanted = {shard_map.resharding["Id"]: shard_map.name for shard_map in maps if shard_map.resharding}
         for id in [id for id, task in self._driven.items() if id not in wanted or task.done()]:
@@ -170,6 +183,7 @@ class ShardingService(Service):
         return wire_time(self._clock.now())
 
     def _release_retired(self) -> None:
+        """Try to release each local instance that has been retired for RETIRED_S_MIN, and keep its operations."""
         self._releasing = {id: task for id, task in self._releasing.items() if not task.done()}
         now = asyncio.get_running_loop().time()
         retired = [

@@ -1,8 +1,12 @@
-"""Keeps a document with one subscription worker at a time, also when its shard is replaced or moves.
+"""Ensures that only one subscription worker at a time has a document, even when its shard is replaced or moves.
 
-Each instance knows only the batches that it has handed out, and an old one may be gone before its last batch is
-acknowledged. So the node of a worker notes that worker's batch, and a worker that has joined new instances asks all
-nodes before it takes its next one.
+An instance knows only the batches that it has handed out itself. An *outdated* instance, which no longer serves the
+subscription, may be gone before its last batch is acknowledged. Its successor could then give the same documents to
+another worker.
+
+To prevent that, the node to which a worker is connected records the batch that the worker is processing, as a
+*delivery*. A worker that has joined new instances asks all nodes to wait for the deliveries from outdated instances,
+before it takes its next batch.
 """
 
 from __future__ import annotations
@@ -62,9 +66,10 @@ class Deliveries:
         return entry is None or store.responsible(entry) != instance.node
 
     async def wait_for_outdated(self, database: str, name: str, newcomer: Worker | None) -> None:
-        """Return when no worker on a node that responds has a batch of an outdated instance.
+        """Wait until no worker on a reachable node is processing a batch from an outdated instance.
 
-        newcomer: a worker that has just connected. It ends the same others as it does in an instance's `Feed`.
+        `newcomer` is a worker that has just connected, or None. As in an instance's `Feed`, it disconnects a worker
+        with the same id, or all others if its strategy is to take over.
         """
         takes_over = newcomer is not None and newcomer.strategy is Strategy.TAKE_OVER
         arguments = (name, self._state.raft_index, None if newcomer is None else newcomer.id, takes_over)
@@ -85,7 +90,10 @@ class Deliveries:
         newcomer_id: str | None,
         takes_over: bool,
     ) -> None:
-        """Do this node's part of `wait_for_outdated`. From that raft index on, it hands out no further such batch."""
+        """Handle this node's share of `wait_for_outdated`.
+
+        The node first catches up to `raft_index`, after which it hands out no more batches of the outdated instances.
+        """
         await self._state.wait_for_index(raft_index)
         deliveries = self._running.get((database.lower(), name.lower()), ())
         outdated = [delivery for delivery in deliveries if self.is_outdated(name, delivery.origin)]

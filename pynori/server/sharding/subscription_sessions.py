@@ -1,7 +1,12 @@
-"""A shard's side of a subscription worker that is connected to the whole sharded database, on any node.
+"""A shard's side of a subscription worker that is connected to a whole sharded database.
 
-The session is an ordinary worker of the shard's subscription. It takes commands from the input of the call `subscribe`,
-and streams events to its caller (`subscription_workers.py`), who always waits for the next one.
+The node to which the worker has connected (`subscription_workers.py`) opens a *session* with each shard, through the
+call `subscribe`. To the shard's subscription, the session is an ordinary worker. It streams events to the caller, and
+takes commands from the call's input.
+
+After ACCEPTED, each batch is sent as TEXT pieces followed by BATCH. The caller responds with ACKNOWLEDGE, and gets
+CONFIRMED once that is stored. EMPTY says that no documents are left, and the session then waits for LOOK_AGAIN. PROBE
+asks the caller to check that its client is still there, and RESTARTED ends the session.
 """
 
 from __future__ import annotations
@@ -71,7 +76,11 @@ class _Session(AsyncIterator[tuple[int, Any]]):
         await asyncio.wait([self._task])
 
     def _end(self, reason: PynoriError) -> None:
-        """A batch may still be acknowledged after the subscription has moved, which saves its repetition."""
+        """End the session with an error.
+
+        If the subscription has only moved, a batch in progress may still be acknowledged first, so that it is not
+        repeated.
+        """
         if isinstance(reason, Moved) and self._has_batch:
             self._moved = reason
             return
@@ -98,7 +107,10 @@ class _Session(AsyncIterator[tuple[int, Any]]):
             self._events.put_nowait(error)
 
     async def _admit_again(self, feed: Feed) -> None:
-        """Two workers that have different shards must not wait for each other, so the one that is late gives way."""
+        """Join the feed without waiting or taking over. Raises Restarted if another worker has it.
+
+        The worker already has other shards. If it waited, two workers could each wait for the other's shards.
+        """
         worker = self._worker
         strategy = worker.strategy
         if strategy is not Strategy.CONCURRENT:

@@ -1,8 +1,11 @@
 """Serves a subscription worker from all shards of a database, on the node to which it has connected.
 
-The node is a worker of each shard's subscription (`subscription_sessions.py`), and passes their batches on in turn. It
-joins the shards in the order of their numbers, so the first one decides between competing workers. Between two batches
-it follows a resharding. When a shard's node fails, the client is told to connect again, as in an unsharded database.
+The node opens a session with each shard (`subscription_sessions.py`), in which it acts as a worker of that shard's
+subscription. It passes the shards' batches on to the real worker, one at a time, in the order of their arrival.
+
+It joins the shards in the order of their numbers, so the first shard decides between competing workers. Between two
+batches, it adapts its sessions to any resharding. When a shard's node fails, the client is told to reconnect, as in an
+unsharded database.
 """
 
 from __future__ import annotations
@@ -39,7 +42,8 @@ from pynori.subscriptions.definitions import Entry, missing_subscription
 from pynori.subscriptions.feed import Worker
 from pynori.subscriptions.part import Restarted
 
-_MOVED = (ShardMoved, DatabaseDoesNotExist, DatabaseNotRelevant, DatabaseClosed)  # the map says what has happened
+# After these errors, the shard map is read again to find out what has happened.
+_MOVED = (ShardMoved, DatabaseDoesNotExist, DatabaseNotRelevant, DatabaseClosed)
 
 
 class ShardedSubscriptions:
@@ -85,7 +89,9 @@ class _Link:
         self.task: asyncio.Task[None] | None = None
         self.is_accepted = False
         self.batch: Batch | None = None  # until its acknowledgement is confirmed
-        self.empty_at: int | None = None  # if it has no documents left: the feed's count of batches before it looked
+        # If the shard has no documents left: the value of `looked_at` when it said so. That is the number of batches
+        # that the worker had acknowledged when the shard was last asked.
+        self.empty_at: int | None = None
         self.looked_at = 0
         self.failure: PynoriError | None = None
 
@@ -109,7 +115,7 @@ class JoinedFeed:
         self._delivered: _Link | None = None  # the one whose batch the worker has
         self._delivery = ExitStack()  # notes that batch in `_deliveries`
         self._has_new_links = False  # other workers may still have batches of their predecessors
-        self._is_newcomer = False  # the worker has yet to deal with those for the first time
+        self._is_newcomer = False  # The worker has just connected, and has not yet waited for those.
         self._batch_count = 0  # that the worker has acknowledged
         self._changed = asyncio.Event()
 
@@ -155,7 +161,7 @@ class JoinedFeed:
         return link.batch
 
     def _ask_empty_shards(self) -> None:
-        """The worker may have written documents since a shard had none left."""
+        """Have the shards that were empty before the last batch look again. The worker may have written to them."""
         for link in self._links.values():
             if link.empty_at not in (None, self._batch_count):
                 link.empty_at = None
@@ -272,6 +278,7 @@ class JoinedFeed:
         self._changed.set()
 
     def _take(self, link: _Link, kind: int, value: Any, pieces: list[bytes]) -> None:
+        """Handle one event of a session. `pieces` collects the text of the next batch."""
         if kind == sessions.RESTARTED:
             raise Restarted(value)
         if kind == sessions.PROBE:
