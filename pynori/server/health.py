@@ -1,7 +1,8 @@
 """The responses of `/livez`, `/health/quick` and `/readyz` for load balancers, and of `/health` for people.
 
-The first three compare a few values in memory. The last has the problems of all services, and the shards. Until this
-node has a replica of shard 0, that entry shows the cluster's own state, which is active while it has a majority.
+The first three only compare a few values in memory. `/health` lists the problems of all services, and the shards of the
+key-value service. Until this node has a replica of shard 0, the entry for that shard shows the cluster's own Raft group
+instead, which counts as active while it has a majority.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from pynori.server.services.disk_watch import DiskSpace
 
 def live(server: Server) -> tuple[int, bytes]:
     """Status and body of `/livez`."""
-    # After a restart, nothing could be saved of a state whose files have vanished.
+    # A node whose state files have vanished stays live, because a restart would lose what it still has in memory.
     if server.is_running and (server.state.driver.failure is None or server.state.has_lost_files):
         return 200, b"OK"
     return 503, b"UNAVAILABLE"
@@ -32,7 +33,7 @@ def quick(server: Server) -> tuple[int, bytes]:
 
 
 def ready(server: Server) -> tuple[int, bytes]:
-    """Status and body of `/readyz`: as `quick`, and unavailable also where a restart would not help."""
+    """Return the status and body of `/readyz`. Unlike `quick`, it also fails for problems that no restart fixes."""
     server.monitor.probes.append(server.clock.monotonic_ms())
     is_ready = all(each.is_ready() for each in server.services) and not server.cluster.is_drained
     return live(server) if is_ready else (503, b"UNAVAILABLE")
@@ -58,12 +59,12 @@ def full(server: Server, *, has_causes: bool = True) -> dict[str, Any]:
 
 
 def _without_cause(problem: Problem) -> Problem:
-    """Keep the kind, the severity and the database. The rest may quote documents, scripts or addresses."""
+    """Return a problem with only its kind, severity and database. The rest may quote users' data or addresses."""
     return replace(problem, key=problem.kind, text=problem.kind, advice="")
 
 
 def of_databases(server: Server, names: list[str]) -> dict[str, Any]:
-    """The body of `/health` without what concerns the machine, or other databases than these."""
+    """Return the body of `/health` for a tenant: only what concerns these databases, and nothing of the machine."""
     own = {ALL_DATABASES, *(name.lower() for name in names)}
     problems = [each for each in server.problems() if plain_name(each.database or "").lower() in own]
     return {"status": _status(server, problems), **_node(server), "databases": len(names), **_lists(problems)}

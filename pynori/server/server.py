@@ -1,7 +1,10 @@
-"""One server: makes its services, starts them from the bottom up and stops them from the top down.
+"""One server: creates its services, starts them from the bottom up, and stops them from the top down.
 
-It starts with the data directory, the cluster's state and the databases; the caller then adds listeners. It stops in
-the reverse order: the caller closes the listeners first. No service knows the server; handlers of requests get it.
+`Server.start` opens the data directory, the cluster's state and the databases, and then starts the services. The caller
+adds the listeners afterwards. Stopping goes in the reverse order, so the caller closes the listeners first.
+
+Services do not know the `Server`. They get what they need when they are constructed here. Request handlers do get the
+server, and reach everything through its attributes.
 """
 
 from __future__ import annotations
@@ -77,7 +80,7 @@ if TYPE_CHECKING:
 
 
 class Server:
-    """A started server. `await Server.start(settings)`, put listeners on it, `await server.stop()` at the end."""
+    """A running server. Create it with `await Server.start(settings)`, add listeners, and call `stop` at the end."""
 
     settings: Settings
     state: ClusterState
@@ -225,7 +228,7 @@ class Server:
         return channels
 
     def _services(self) -> list[Service]:
-        """In the order in which they open. A new service is one line here."""
+        """Return the services in the order in which they open. A new service is added here."""
         services = (
             DatabaseService(self.databases, self.state, None if self.kv is None else self.kv.leader_changes),
             SubscriptionService(self.databases, self.state),
@@ -303,10 +306,11 @@ class Server:
     async def start(
         cls, settings: Settings, clock: Clock | None = None, rand: Rand | None = None, *, on_demand: bool = False
     ) -> Server:
-        """Open state and databases. Raises: CannotStart, StorageFailed; nothing stays open then.
+        """Open the cluster's state and the databases, and start the services.
 
-        on_demand: databases load at their first request and unload as the settings say. A program that calls
-        `databases.find` itself awaits `databases.loading.load` first.
+        Raises CannotStart or StorageFailed, and then leaves nothing open. With `on_demand`, databases are loaded at
+        their first request and unloaded as the settings say. A program that calls `databases.find` itself must then
+        await `databases.loading.load` first.
         """
         clock = clock or SystemClock()
         rand = rand or SystemRand()
@@ -379,7 +383,10 @@ class Server:
             )
 
     async def hand_over(self, grace_s: float) -> None:
-        """Leave the databases to the other nodes. The listeners are drained, and their channels are still open."""
+        """Before stopping, finish the forwarded requests and send the last writes to the other nodes.
+
+        Call this when the listeners have been drained, and the channels to other nodes are still open.
+        """
         await self.sharding.drain(grace_s)
         await send_last_writes(self.databases.open_databases(), self.state, grace_s)
         await self.sharding.network.dismiss_callers()

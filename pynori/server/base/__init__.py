@@ -1,1 +1,1 @@
-"""What all other packages of the server use: parts, operations and checks of request bodies."""
+"""What the other packages of the server share: the interface of services, operations, and checks of request bodies."""

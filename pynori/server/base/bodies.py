@@ -1,4 +1,7 @@
-"""Checks the types in the bodies of administration and in compare-exchange values, before anything is changed."""
+"""Validates the bodies of administrative requests and of compare-exchange values, before anything is changed.
+
+The general check of field types, `typed`, is defined in `pynori.parts.fields` and re-exported here.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,10 @@ DURATION_DAYS_MAX = 36_500  # so that it can be added to any date of our time
 
 
 def duration_ms(field: str, value: Any) -> int:
-    """The duration in a field of a task; null is 0. A bare number has no unit. Raises: InvalidArgument."""
+    """Return the duration in a field of a task in milliseconds, or 0 for null.
+
+    Raises InvalidArgument for a malformed duration. That includes a bare number other than 0, since it has no unit.
+    """
     if not str(value or "").strip("0:."):
         return 0
     with contextlib.suppress(InvalidArgument):
@@ -48,12 +54,12 @@ def duration_ms(field: str, value: Any) -> int:
 
 
 def not_supported(field: str, feature: str) -> InvalidArgument:
-    """The refusal of a field that asks for something which the server would not do."""
+    """Return the error for a field that asks for a feature which this server does not have."""
     return InvalidArgument(f"'{field}' asks for {feature}, which this version does not support. Omit the field.")
 
 
 class ValueBody(msgspec.Struct, omit_defaults=True):
-    """A value as clients send it: what they stored is in `Object`."""
+    """A compare-exchange value as clients send it. The value itself is in `Object`."""
 
     Object: msgspec.Raw = msgspec.Raw(b"null")
     metadata: msgspec.Raw = msgspec.field(default=msgspec.Raw(), name="@metadata")
@@ -64,11 +70,12 @@ class ExpiringMetadata(msgspec.Struct):
 
 
 def value_of(body: bytes) -> tuple[bytes, int]:
-    """The JSON text to keep for a value that was sent, and when it expires, in ticks; 0: never.
+    """Return the JSON to store for a compare-exchange value, and its expiration time in ticks, or 0 for none.
 
-    Raises: InvalidJson, InvalidArgument, LimitExceeded.
+    Raises InvalidJson, InvalidArgument or LimitExceeded.
     """
-    if len(body) > STATE_COMMAND_SIZE_BYTES_MAX:  # whatever it holds beside the value; reading it would take long
+    # Refuse such a body unparsed, whatever it holds, since parsing would take long.
+    if len(body) > STATE_COMMAND_SIZE_BYTES_MAX:
         limit = f"COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX ({COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX})"
         raise LimitExceeded(f"the value is longer than {limit}")
     try:
@@ -81,7 +88,7 @@ def value_of(body: bytes) -> tuple[bytes, int]:
 
 
 def expiry_of(value: ValueBody) -> int:
-    """A moment without a zone is in UTC."""
+    """Return the `@expires` time of a value in ticks, or 0 if it has none. A timestamp without a zone is in UTC."""
     if b"@expires" not in bytes(value.metadata):
         return 0
     try:

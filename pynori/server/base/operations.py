@@ -1,7 +1,8 @@
-"""Long operations that a client starts, polls and may end: bulk inserts, patches by query, compactions.
+"""Long operations that a client starts, polls and may kill, such as bulk inserts, patches by query and compactions.
 
-A client takes an id, starts the work under it, and asks for its state until the work is over. The state can be read for
-OPERATION_KEPT_MS afterwards. Each database has one `Operations`, and the server has one.
+A client first asks for an id, then starts the work under that id, and polls its state until the work is over. The state
+can still be read for OPERATION_KEPT_MS afterwards. Each database has one `Operations`, which lists its operations, and
+the server has another.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ class Operation:
         self.kind = kind
         self.classes = CLIENT_CLASSES.get(kind, ("", ""))
         self.description = description
-        self.owner = ""  # the id of the caller who began it; "": the server itself, or it has no certificates
+        self.owner = ""  # The id of the caller who began it, or "" for the server itself and on an unsecured server.
         self.on_end: Callable[[BaseException | None], None] | None = None  # gets the error, if it has failed
         self._on_change = on_change
         self._progress: dict[str, Any] | None = None
@@ -102,7 +103,7 @@ class Operation:
         self._end("Canceled" if canceled else "Faulted", result, error)
 
     def check_killed(self) -> None:
-        """Raises: OperationCanceled when somebody has asked the operation to end."""
+        """Raise OperationCanceled if somebody has asked the operation to end."""
         if self.killed.is_set():
             raise OperationCanceled(f"operation {self.id} was killed on request, or because its database was closed")
 
@@ -114,14 +115,14 @@ class Operation:
             if self.on_end is not None:
                 self.on_end(error)
             self._changed()
-            self.on_end = self._on_change = None  # its result may outlive the open database
+            self.on_end = self._on_change = None  # Drop the references, since the result may outlive the open database.
 
     def _changed(self) -> None:
         if self._on_change is not None:
             self._on_change(self)
 
     def state(self) -> dict[str, Any]:
-        """What `/operations/state` answers."""
+        """Return the response of `/operations/state`."""
         progress_class, result_class = self.classes
         if self.status != "Completed":
             result_class = "Documents.Operations.OperationExceptionResult"
@@ -156,9 +157,10 @@ class Operations(Part):
     """The operations of one database, or of the server."""
 
     def __init__(self, clock: Clock, on_change: OnChange | None = None, has_history: bool = False) -> None:
-        """has_history: a client may still ask for an operation of an earlier run, and must not get another one's state.
+        """Create an empty list of operations.
 
-        The ids then continue from the time in milliseconds, which needs no write.
+        `has_history` says that a client may still ask for an operation from before a restart, and must not get the
+        state of a new one. The ids then start from the current time in milliseconds, which needs no stored counter.
         """
         self._on_change = on_change
         self._clock = clock
@@ -170,7 +172,10 @@ class Operations(Part):
         self._ended: OrderedDict[int, tuple[float, Operation]] = OrderedDict()
 
     def start_at_random(self, rand: Rand) -> None:
-        """Give ids that no other list is likely to give. A client may use the id of one shard on another."""
+        """Start the ids at a random number, so that they are unique among the shards of a database.
+
+        A client may use an id from one shard on another.
+        """
         self._last_id = RANDOM_IDS_START + int.from_bytes(rand.random_bytes(6), "little")
         self._is_random = True
 
@@ -229,7 +234,7 @@ class Operations(Part):
         return self.running() > 0
 
     def remember(self) -> RememberedOperations:
-        """Clients may hold an id that they have not used yet, or still ask for a result."""
+        """Keep the ids and results across an unload. Clients may hold an unused id, or still ask for a result."""
         self._sweep()
         return RememberedOperations(self._last_id, self._running, self._ended)
 
@@ -261,4 +266,5 @@ class Operations(Part):
 
 
 def _with_class(name: str, value: dict[str, Any] | None) -> dict[str, Any] | None:
+    """Add the `$type` from which the .NET client chooses the class of a result or progress."""
     return {"$type": f"Raven.Client.{name}, Raven.Client", **value} if name and value is not None else value

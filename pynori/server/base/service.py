@@ -1,4 +1,4 @@
-"""The interface of a server's services: what works for the whole node, as a `Part` works for one database."""
+"""The interface of a server's services. A service works for the whole node, as a `Part` works for one database."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ class Service:
         return []
 
     def is_ready(self) -> bool:
-        """False: a load balancer should send this node no requests. Called for each `/readyz`."""
+        """Return False if a load balancer should send this node no requests. Called for each `/readyz`."""
         return True
 
     def families(self) -> Iterable[Metric]:
-        """The metrics, for each scrape."""
+        """Return the service's Prometheus metrics. Called for each scrape."""
         return ()
 
     async def stop(self) -> None:

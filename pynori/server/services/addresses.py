@@ -1,4 +1,12 @@
-"""Keeps nodes and addresses apart: finds nodes that have moved, and keeps a copy of a node from taking its place."""
+"""Keeps track of which node is at which address.
+
+This service has two jobs. The first is to keep a server that was started on a *copy* of a node's data directory from
+taking that node's place. A starting server asks at its own recorded address, and asks its peers, whether the node is
+already running, and refuses to start if it is.
+
+The second is to find nodes that have *moved* to a new address. While a node is unreachable, this one looks for it at
+the seed addresses, and nodes tell each other the new addresses that they know of.
+"""
 
 from __future__ import annotations
 
@@ -80,6 +88,7 @@ class Addresses(Service):
         return addresses
 
     async def _has_this_node(self, url: str) -> bool:
+        """Return whether the server at `url` runs as this very node."""
         state = self._state
         ask = partial(identify, url, state.tls, {"starts_as": state.driver.node_id})
         slow_from_ms = self._clock.monotonic_ms() + limits.NODE_QUESTION_MS / 2
@@ -178,9 +187,9 @@ class Addresses(Service):
             await self.locate(with_scheme(address))
 
     async def locate(self, url: str) -> str:
-        """Call the node at an address there from now on, unless it is reached elsewhere, and return its tag.
+        """Identify the node at `url`, and return its tag. If it is unreachable otherwise, use this address from now on.
 
-        Raises: NodesNotReachable; InvalidArgument if it is not a node of this cluster.
+        Raises NodesNotReachable if nothing responds there, and InvalidArgument if it is not a node of this cluster.
         """
         state = self._state
         identity = await identify(url.rstrip("/"), state.tls)

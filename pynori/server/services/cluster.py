@@ -1,4 +1,12 @@
-"""This node's place in its cluster: what is wrong with it, and the expiration of compare-exchange values."""
+"""The service that looks after this node's membership in its cluster.
+
+It reports the cluster's problems as this node sees them, such as a missing majority, failed nodes or wrong clocks.
+While this node is the leader, it removes expired compare-exchange values, and gives up the leadership if the node has
+been drained for maintenance.
+
+It also runs the `Claim`, which notices that a cluster counts this node as a member although the node has lost that
+cluster's state.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +44,7 @@ class ClusterService(Service):
         self._claim = claim
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """As `ClusterState.accept`."""
+        """Open a Raft channel, as `ClusterState.accept` does. A refused caller is reported to the `Claim`."""
         try:
             return self._state.accept(hello)
         except Forbidden:
@@ -54,7 +62,7 @@ class ClusterService(Service):
         return self._state.node_tag in topology.drained(self._state.topology)
 
     async def _yield_lead(self) -> None:
-        """A drained node hands the lead to a member that is not drained."""
+        """Whenever this node is drained and is the leader, hand the leadership to a member that is not drained."""
         state, changed = self._state, asyncio.Event()
         state.listen_to_nodes(changed.set)
         while True:

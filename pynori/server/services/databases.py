@@ -1,4 +1,8 @@
-"""Reports the health of a node's databases, and collects the metrics of databases, replication and gossip."""
+"""The service that looks after a node's databases in the background, and reports their health.
+
+Most of this file collects Prometheus metrics: those of the databases, of replication, and of the SWIM gossip between
+nodes. A *family* is Prometheus's term for one metric with all of its labelled values.
+"""
 
 from __future__ import annotations
 

@@ -1,14 +1,14 @@
 """Watches the free space of the disk: warns early, and refuses documents before the disk is full.
 
-Below the watermark the databases refuse documents with the reason; reads, deletes and checkpoints go on. Above it they
-take documents again, without a restart.
+When the free space falls below a *watermark*, the databases refuse new documents and say why. Reads, deletions and
+checkpoints continue. When there is space again, documents are accepted without a restart.
 
-The watch looks every DISK_WATCH_MS, so a fast writer may pass the watermark and fill the disk. For this case a file
-holds DISK_RESERVE_BYTES from the start. The watch removes it, and deletes and the checkpoint that frees journals have
-its blocks. It makes the file again once there is room. What has stopped for all that, the cluster's state or a
-database, is then reopened.
+The space is measured every DISK_WATCH_MS, so a fast writer may pass the watermark and fill the disk in between. For
+that case, a *reserve* file occupies DISK_RESERVE_BYTES from the start. When the disk is nearly full, the watch deletes
+this file, so that deletions and the checkpoint that frees journals have room to work. It creates the file again once
+there is space. If the cluster's state or a database has stopped because of the full disk anyway, it is reopened then.
 
-A database whose folder is a file system of its own is watched alone: when it is full, the others go on.
+A database whose folder is on a separate file system is watched separately. When that is full, the others continue.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ class DiskWatch(Service):
         databases.register_disk(lambda: self.measure().spare_bytes)
 
     def _opened(self, database: Database) -> None:
-        """A database that is loaded for a write must not take it before the next look."""
+        """Apply the watermark to a database that has just opened, so that it takes no write before the next check."""
         if self.last is not None and database.directory is not None:
             with contextlib.suppress(OSError):
                 if database.directory.stat().st_dev == self._device:
@@ -188,7 +188,7 @@ class DiskWatch(Service):
             log.error("disk", f"the cluster's state cannot be recovered yet: {error}")
 
     async def stop(self) -> None:
-        """A recovery must not be cancelled halfway."""
+        """Wait for a recovery in progress, which must not be cancelled halfway, and start no other."""
         async with self._recovering:
             self._is_stopping = True
 
@@ -233,11 +233,13 @@ class DiskWatch(Service):
         return space, self._measure_apart(directories)
 
     def _give_reserve(self) -> None:
+        """Delete the reserve file, to free its space."""
         if self._reserve.exists():
             self._reserve.unlink()
             log.warn("disk", f"the disk is full: the reserve of {limits.DISK_RESERVE_BYTES:,} bytes is used up")
 
     def _take_reserve(self) -> None:
+        """Create the reserve file, if it is missing and there is space for it."""
         if self._reserve.exists():
             return
         temporary = self._reserve.with_suffix(".new")
@@ -252,7 +254,7 @@ class DiskWatch(Service):
 
 
 def _refusal(directory: object, space: DiskSpace) -> str | None:
-    """Why databases refuse documents; None: they take them."""
+    """Return the message with which databases refuse documents, or None if there is enough space."""
     if not space.refuses:
         return None
     return (

@@ -1,12 +1,14 @@
-"""Notices what no error reports: a disk that has stopped responding, and open files that were deleted or truncated.
+"""Detects two failures that raise no error: a disk that hangs, and open files that were deleted or truncated.
 
-A writer that makes no progress may be busy, idle or stuck. So its folder is probed with a small synced write of this
-module's own, and the disk *hangs* once both have stood still for HANG_MS. A node in that state is worse than a dead one
-unless it steps back: it is not ready, hands over its lead, and refuses the databases that other nodes have too. Its
-reports make their instances rehabs. All that ends when the probe returns.
+A writer that makes no progress may be busy, idle or stuck. To find out, this module *probes* its folder with a small
+synced write. The disk *hangs* when neither the writer nor the probe has advanced for HANG_MS. A node in that state is
+worse than a dead one unless it steps back. It therefore reports that it is not ready, gives up the cluster's
+leadership, and refuses requests for databases that other nodes have too. Its reports lead the supervisor to make those
+instances Rehabs. All of this ends when the probe returns.
 
-The engine confirms its files at every commit, and restores deleted journals. This module has it do so for idle
-databases too, and reports the results.
+At every commit, the engine confirms that its files are still in place, and restores deleted journals. This module has
+it do so periodically for idle databases too, and reports the results. Files that are lost have *vanished*, and their
+database refuses writes from then on.
 """
 
 from __future__ import annotations
@@ -46,17 +48,18 @@ class _Writer:
     """What is known of the writer of one folder."""
 
     folder: Path
-    handed_over: int  # transactions
+    handed_over: int  # The number of transactions that have been submitted to the writer.
     progress: int
     moved_ms: float  # when `progress` changed last
-    is_suspect: bool = False  # it has got work that no probe has followed
+    is_suspect: bool = False  # It has been given work since the last probe.
     probe: asyncio.Future[None] | None = None
     probed_ms: float = 0.0
     hangs: bool = False
     index_folder: Path | None = None  # of a database
-    lost_indexes: list[Path] = field(default_factory=list)  # the folders in that one that have lost their files
+    # The folders within `index_folder` that have lost their files.
+    lost_indexes: list[Path] = field(default_factory=list)
     journals_restored: dict[str, int] = field(default_factory=dict)  # by the folder of each open environment
-    has_restored: bool = False  # a journal, between the last two looks
+    has_restored: bool = False  # A journal was restored between the last two checks.
     has_vanished: bool = False
 
 
@@ -138,6 +141,7 @@ class FileWatch(Service):
             await asyncio.sleep(LOOK_MS / 1_000)
 
     def _look_at_writers(self) -> None:
+        """Update the progress of all writers, start the probes that are due, and act on disks that hang."""
         now_ms, driver = self._clock.monotonic_ms(), self._state.driver
         known, self._writers = self._writers, {}
         for opened in self._databases.open_databases():
@@ -166,6 +170,7 @@ class FileWatch(Service):
             driver.step_down()
 
     def _follow(self, writer: _Writer, handed_over: int, progress: int, now_ms: float) -> None:
+        """Record a writer's current counts, and decide whether its disk hangs."""
         writer.is_suspect |= handed_over != writer.handed_over
         if progress != writer.progress:
             writer.moved_ms = now_ms
@@ -182,7 +187,7 @@ class FileWatch(Service):
     async def _watch_files(self) -> None:
         while True:
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
-            # The files of a database are exchanged or removed only by who has its turn.
+            # Skip a database whose turn is held, because the holder may be replacing or removing its files on purpose.
             watched = {opened: writer for opened, writer in self._writers.items() if self._is_in_use(opened)}
             gone = await self._find_vanished([self._system, *watched.values()])
             if self._system in gone and not self._system.has_vanished:
@@ -228,7 +233,10 @@ def _is_due(writer: _Writer, now_ms: float) -> bool:
 
 
 def probe_disk(folder: Path) -> None:
-    """Write and sync a byte where the journals of a folder are. An error is a response too. Blocks."""
+    """Write and sync one byte next to the journals of a folder. Blocks.
+
+    Errors are ignored, because an error also shows that the disk responds.
+    """
     with contextlib.suppress(OSError), tempfile.TemporaryFile(dir=journal_folder(folder), buffering=0) as file:
         file.write(b"\0")
         os.fdatasync(file.fileno())

@@ -1,6 +1,8 @@
-"""Imports within the server. The importer blocks, so each has a thread, which asks the loop for input and for writes.
+"""Runs imports of files inside the server.
 
-The folder `Imports` of the data directory holds what lets a second request continue the first.
+The importer is blocking code, so each import runs in a thread. That thread asks the event loop for its input and for
+its writes, through `LoopCalls`. The folder `Imports` of the data directory holds the state with which a second request
+can resume an interrupted import.
 """
 
 from __future__ import annotations
@@ -38,7 +40,7 @@ class LoopCalls:
         self._operation = operation
 
     def __call__(self, work: Callable[[], Awaitable[Result]]) -> Result:
-        """Raises: OperationCanceled, and what the work raises."""
+        """Run `work` on the event loop, and return its result. Raises OperationCanceled if the operation is killed."""
         self._operation.check_killed()
         return asyncio.run_coroutine_threadsafe(self._unless_killed(work), self._loop).result()
 
@@ -58,7 +60,7 @@ class Imports:
     """The threads and the folder of a server's imports."""
 
     def __init__(self, folder: Path | None, clock: Clock) -> None:
-        """folder: None for a server in memory, which gets a temporary one."""
+        """`folder` is None for a server that runs in memory, which then uses a temporary folder."""
         self._folder = folder
         self._clock = clock
         self._temporary: tempfile.TemporaryDirectory[str] | None = None
@@ -93,6 +95,7 @@ class Imports:
             self._temporary.cleanup()
 
     def _swept(self, folder: Path) -> Path:
+        """Create the folder if needed, delete the files of imports that were abandoned long ago, and return it."""
         try:
             folder.mkdir(0o700, exist_ok=True)
         except OSError as error:

@@ -1,9 +1,11 @@
-"""Reads every page of every database again and again, slowly, to find damage while there are good copies elsewhere.
+"""Slowly reads every page of every database, over and over, to find damage while good copies still exist elsewhere.
 
-The first pass begins SCRUB_START_MS after the server's start, the next ones every SCRUB_PERIOD_MS. A pass reads small
-steps at a bounded rate. The log, the metrics and `/health` tell of damaged pages until they are whole again.
+The first pass begins SCRUB_START_MS after the server's start, and the next ones every SCRUB_PERIOD_MS. A pass reads in
+small steps at a limited rate. Damaged pages are reported in the log, the metrics and `/health` until they are found
+intact again.
 
-A read that meets a damaged page names its number, and not its database. So that page is verified in each open one.
+An ordinary read may also hit a damaged page. Its error names the page's number but not the database, so that page is
+then verified in every open database.
 """
 
 from __future__ import annotations
@@ -88,10 +90,10 @@ class Scrubber(Service):
                 with contextlib.suppress(PynoriError):  # it has been closed
                     await self._verify(opened, pages)
             self._met = {page: message for page, message in self._met.items() if page not in pages}
-            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)  # reads may fail without end
+            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)  # Limit the rate, since reads may keep failing.
 
     async def _verify(self, opened: OpenDatabase, pages: list[int]) -> None:
-        """Read these pages of a database; without any, those that are known to be damaged."""
+        """Verify these pages of a database, or if `pages` is empty, those that are known to be damaged."""
         state = self._state_of(opened)
         known = {first: count for first, count, _ in state.damaged}
         new = [page for page in pages if not any(first <= page < first + count for first, count in known.items())]
@@ -190,7 +192,7 @@ class Scrubber(Service):
         yield from (read, passes, damaged)
 
     def _known(self) -> list[tuple[str, ScrubState]]:
-        """The states of the instances that this node has."""
+        """Return the findings by database name, after dropping those of databases that this node no longer has."""
         databases = self._databases
         for opened in databases.open_databases():
             self._state_of(opened)

@@ -1,9 +1,12 @@
-"""Seed nodes: a node without data finds its cluster by the addresses in its settings, and asks the leader to add it.
+"""Lets a new node find its cluster through *seed nodes*, whose addresses are in its settings.
 
-When no seed has a cluster yet, exactly one node must found it. Each node tells its own seeds, so all of them see the
-same graph of who names whom. A node founds the cluster only when every node that it reaches in that graph has
-responded, all of them reach it in turn, and its id is the lowest. A seed that is down may hold the real cluster, so
-the others wait for it.
+A node without data is *seeking*. It asks its seeds, and then their seeds, until it finds a member of a cluster. It then
+asks that cluster's leader to add it.
+
+If no seed has a cluster yet, exactly one node must found it. Every node reveals its own seeds, so all of them see the
+same graph of who names whom. A node founds the cluster only if every node that it reaches in that graph has responded,
+all of them reach it in turn, and its id is the lowest. A seed that is down may belong to the real cluster, so the
+others wait for it.
 """
 
 from __future__ import annotations
@@ -30,6 +33,8 @@ from pynori.server.base.service import Service
 
 
 class _Answer(msgspec.Struct):
+    """What a node tells a seeking node about itself."""
+
     id: str  # of the server
     seeds: list[str] = []
     is_seeking: bool = False
@@ -52,7 +57,7 @@ class Seeds(Service):
         self._seeds = seeds
         self._is_seeking = bool(seeds) and not self._has_cluster()
         self.is_settled = not self._is_seeking  # it is in the cluster in which it stays
-        self._obstacle = ""  # once it has lasted for SEED_PATIENCE_MS
+        self._obstacle = ""  # Why this node cannot join. It is set only after SEED_PATIENCE_MS.
         self._adding = asyncio.Lock()  # two at once would get the same tag
         self._tasks = Tasks()
 
@@ -91,7 +96,7 @@ class Seeds(Service):
         self._is_seeking, self.is_settled = False, True
 
     async def _seek(self) -> None:
-        """One round. Raises: PynoriError, with what is in the way."""
+        """Make one attempt to join or found a cluster. Raises a PynoriError that says what prevents it."""
         answers: dict[str, _Answer | PynoriError] = {}
         unasked = list(self._seeds)
         while unasked and len(answers) < 4 * limits.CLUSTER_NODES_MAX:
@@ -130,7 +135,10 @@ class Seeds(Service):
             raise OperationFailed(error)
 
     async def _found(self, count: int) -> None:
-        """The first shards should be founded on all nodes that have started together, so this one waits for them."""
+        """Found the cluster, and wait for a while until it has `count` nodes.
+
+        The first shards of the key-value service should be placed on all nodes that have started together.
+        """
         await self._state.found()
         self._is_seeking = False
         log.info("cluster", "no seed node has a cluster, so this node founds one")
@@ -142,7 +150,7 @@ class Seeds(Service):
     # ------------------------------------------------------------ another node seeks
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """Another node asks how this one is, or with its `url` to be added."""
+        """Open the channel on which another node asks for this one's state or, if it gives its `url`, to be added."""
         return serve_question(partial(self._respond, hello.get("url")), self._tasks, "response to a new node")
 
     async def _respond(self, url: object) -> dict[str, Any]:
@@ -172,7 +180,10 @@ class Seeds(Service):
 
 
 def is_founder(own: str, named: dict[str, set[str]]) -> bool:
-    """named: for each node that this one reaches through its seeds, the nodes that are its seeds."""
+    """Return whether the node `own` is the one that must found the cluster.
+
+    `named` maps the id of each node that this one reaches through its seeds to the ids of that node's seeds.
+    """
     reaching = {own}
     while more := {node for node, seeds in named.items() if seeds & reaching} - reaching:
         reaching |= more

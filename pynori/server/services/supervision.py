@@ -1,7 +1,9 @@
 """Supervises the groups of databases: every node reports its instances to the leader, and the leader decides.
 
-Both happen every REPORT_MS, in a cluster of several nodes. `cluster/supervision` makes the decisions; this module
-proposes them to the cluster. A new leader knows nothing of the other nodes until they report.
+A decision changes a database's topology, for example by promoting an instance that has caught up or demoting one that
+has failed. Reports and decisions happen every REPORT_MS, in a cluster of several nodes. `cluster/supervision` computes
+the decisions, and this module feeds it the reports and proposes the results to the cluster. The leader keeps the
+reports only in memory, so a new leader knows nothing of the other nodes until they report.
 """
 
 from __future__ import annotations
@@ -46,10 +48,10 @@ class Supervision(Service):
             max(settings.rehab_after_seconds * 1_000, 3 * settings.election_timeout_ms),
             settings.replace_after_seconds * 1_000,
         )
-        self._connection: object = None  # of `_sender`: the leader, its term, the channel to it
+        self._connection: object = None  # What `_sender` was created for: the leader, its term, and the channel to it.
         self._sender = Sender()
         self._etags: dict[str, int] = {}  # the last etag of each database at the last report
-        self._term = 0  # in which this node leads; 0: it does not
+        self._term = 0  # The term in which this node is the leader, or 0 if it is not.
         self._leads_since_ms = 0.0
         self._nodes: dict[str, NodeHealth] = {}  # by tag, while this node leads
         self._unheard: set[str] = set()  # tags of silent nodes that others reach: their databases stay as they are
@@ -72,7 +74,7 @@ class Supervision(Service):
         return self._state.recovery.problems() + self._of_suspension()
 
     def _of_suspension(self) -> list[Problem]:
-        """A suspension that is forgotten leaves the cluster without failover."""
+        """Report a suspended supervisor. If it is forgotten, the cluster is left without failover."""
         now_ms = self._clock.monotonic_ms()
         if not self._state.decisions.are_suspended:
             self._suspended_since_ms = None
@@ -152,7 +154,7 @@ class Supervision(Service):
     # ------------------------------------------------------------ of the leader
 
     def _keep_up(self) -> None:
-        """Begin an empty account when this node has become the leader, and drop it when another one leads."""
+        """Discard the nodes' reports when this node gains or loses the leadership, and follow the list of nodes."""
         driver = self._state.driver
         term = driver.term if driver.is_leader else 0
         if term != self._term:

@@ -1,1 +1,1 @@
-"""Whole databases on their way in and out: dumps and restores."""
+"""Moves whole databases into and out of a server: exports and imports of dumps, and restores of backups."""

@@ -1,6 +1,10 @@
-"""The record of a server's database on its way into a dump and out of one.
+"""Exports the parts of a database's record to a dump, and imports them from one.
 
-Each part is checked as its own route checks it, and needs the same permission. Nothing that names a path travels.
+On import, each part is validated in the same way as by the route that normally sets it, and needs the same permission.
+Nothing that names a path on the server is exported or imported. Whatever is left out is listed in the `DumpResult`,
+with the reason.
+
+The *steering* fields of an ETL task, which control its progress in this database, are left out too.
 """
 
 from __future__ import annotations
@@ -57,11 +61,12 @@ NO_BACKUPS = "a backup task refers to destinations and keys of its server; defin
 
 
 def _travels(setting: str) -> bool:
+    """Return whether a setting may be exported and imported: only index settings that name no path may."""
     return setting.lower() in SETTING_NAMES and "path" not in setting.lower()
 
 
 def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, result: DumpResult) -> dict[str, Any]:
-    """The parts that the options ask for."""
+    """Return the parts of a record that the options ask for and the caller may export, as a dump stores them."""
     dumped: dict[str, Any] = {"DatabaseName": record["DatabaseName"], "Encrypted": False}
     for field in (*CONFIGURATIONS, SOLVER, *CODE, *FOR_OPERATORS, "Settings", *MISSING_TASKS, "PeriodicBackups"):
         value, what = record.get(field), f"'{field}' of the record"
@@ -89,7 +94,10 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
 
 
 class RecordImport:
-    """Belongs to the event loop. `is_empty` tells that the database had no documents before the import."""
+    """Imports the parts of a dump's record into a database. Belongs to the event loop.
+
+    `is_empty` says that the database had no documents before the import.
+    """
 
     def __init__(self, server: Server, database: str, options: DumpOptions, result: DumpResult, is_empty: bool) -> None:
         self._is_empty = is_empty
@@ -99,7 +107,7 @@ class RecordImport:
         self._result = result
 
     async def put(self, field: str, value: Any) -> None:
-        """Raises: PynoriError."""
+        """Validate one field of the dump's record, and store it. Raises a PynoriError if it is refused."""
         field = field.removeprefix(OWN_PREFIX)
         if field in FOR_OPERATORS and not self._options.is_operator:
             raise InvalidArgument("only an operator may import it")
@@ -165,6 +173,7 @@ class RecordImport:
             await self._change("Settings", lambda record: record["Settings"].update(checked_settings(kept)))
 
     async def _put_each(self, field: str, given: list[tuple[Any, dict[str, Any]]]) -> None:
+        """Import the named entries of a field one by one. An entry that is refused is left out and reported."""
         for name, each in given:
             try:
                 if field in CODE:
@@ -186,7 +195,10 @@ class RecordImport:
         self._result.updated[field + "Updated"] = True
 
     def _put_task(self, given: Mapping[str, Any], record: Record) -> None:
-        """It replaces the task of its name. Its mentor was a node of another cluster."""
+        """Add a replication task, in place of any with the same name.
+
+        Its mentor node is dropped, because that was a node of another cluster.
+        """
         kind = task_type("Replication")
         task = named(kind, {**given, "MentorNode": None, "PinToMentorNode": False})
         earlier = find_task(record, kind, 0, task["Name"])
@@ -196,7 +208,7 @@ class RecordImport:
         check_versions(self._state, record)
 
     def _put_etl(self, kind_name: str, given: Mapping[str, Any], record: Record) -> None:
-        """It arrives disabled, as in RavenDB, since the database of the dump may still feed its target."""
+        """Add an ETL task. As in RavenDB it is disabled, since the dump's database may still feed the same target."""
         kind, own = task_type(kind_name), {"TaskId": 0, "MentorNode": None, "PinToMentorNode": False, "Disabled": True}
         task = named(kind, _without_steering(given) | own)
         if any(other.name.lower() == task["Name"].lower() for _, other in etl_tasks(record)):

@@ -1,4 +1,9 @@
-"""Imports and exports of dumps in a server: their threads, their operations, and what the cluster has of a database."""
+"""Runs the import and export of dumps in a server.
+
+`pynori.dumps` reads and writes the format. This module runs that blocking code in threads, reports its progress through
+an operation, and connects it to the data that a server keeps in the cluster's state: the record, identities,
+compare-exchange values and subscriptions.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +40,7 @@ async def import_dump(
     server: Server, opened: OpenDatabase, operation: Operation, file: IO[bytes], options: DumpOptions,
     result: DumpResult,
 ) -> None:  # fmt: skip
-    """A thread reads the file. The caller ends the operation. Raises: PynoriError."""
+    """Import a dump, reading the file in a thread. Raises PynoriError. The caller ends the operation."""
     target = _ClusterTarget(server, opened, options, result, await count_documents(opened.database) == 0)
     await run_writes(server, opened, operation, options, result, partial(run_import, file, target))
 
@@ -44,7 +49,7 @@ async def run_writes(
     server: Server, opened: OpenDatabase, operation: Operation, options: DumpOptions, result: DumpResult,
     work: Callable[[Writes, Callable[[], None]], None],
 ) -> None:  # fmt: skip
-    """Call `work` in a thread, with its target and with what reports its progress."""
+    """Call `work` in a thread, with the `Writes` of the database and a function that reports the progress."""
     loop, database = asyncio.get_running_loop(), opened.database
     writes = Writes(database, LoopCalls(operation), options, result)
 
@@ -57,6 +62,8 @@ async def run_writes(
 
 
 class _ClusterTarget(CatalogTarget):
+    """Stores the parts of a dump that belong in the cluster's state."""
+
     def __init__(
         self, server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult, is_empty: bool
     ) -> None:
@@ -94,7 +101,7 @@ class _ClusterTarget(CatalogTarget):
 async def export_dump(
     server: Server, opened: OpenDatabase, operation: Operation, options: DumpOptions, result: DumpResult
 ) -> AsyncGenerator[bytes, None]:
-    """The bytes of the file, which threads make. The caller ends the operation. Raises: PynoriError."""
+    """Yield the bytes of a dump, which threads produce. Raises PynoriError. The caller ends the operation."""
     reported_ms = 0.0
     write = _pieces_of_one if opened.shard.instance is None else _pieces_of_shards
     async with aclosing(write(server, opened, options, result)) as pieces:
@@ -132,6 +139,7 @@ async def _pieces_of_shards(
 def _catalog(
     state: ClusterState, opened: OpenDatabase, has_conflicts: bool, options: DumpOptions, result: DumpResult
 ) -> Catalog:
+    """Collect what a dump holds besides documents: indexes, the record, identities, values and subscriptions."""
     record = {**opened.record, "DatabaseName": plain_name(opened.name)}
     return Catalog(
         {name: with_stated_rule(stored, record["Settings"]) for name, stored in record["Indexes"].items()},

@@ -74,7 +74,7 @@ def _backup_addresses(task: Mapping[str, Any]) -> str:
 
 
 class Original:
-    """The database that a backup was made of. `copy` is the name of the database that is being restored."""
+    """The database from which a backup was made. `copy` is the name of the database that is being restored."""
 
     def __init__(self, server: Server, name: str, origin: Origin, copy: str) -> None:
         self._server = server
@@ -120,7 +120,11 @@ class Original:
         return None
 
     def _task_types(self, own_urls: Sequence[str]) -> dict[str, str] | None:
-        """The types of tasks that the original has in another cluster, with its URL. None: that is unknown."""
+        """Ask the original's nodes which types of task it has, and return them with the URL that responded. Blocks.
+
+        The result is empty if the original was deleted or this cluster has taken its address, and None if that cannot
+        be found out.
+        """
         for url in sorted(self._origin.urls, key=own_urls.__contains__):
             try:
                 if Address.parse(url).host.startswith(_LOCAL_HOSTS) and self._origin.host != socket.gethostname():

@@ -1,7 +1,11 @@
-"""Restores a backup as a new database of this node, whole or not at all.
+"""Restores a backup as a new database of this node, either completely or not at all.
 
-The chain is verified first. Then a record reserves the name, and says which node restores it; nobody serves such a
-database. One last change of the record ends the restore. After a failure or a crash that node deletes the database.
+The chain of backup files is verified first. Then a record is created that *reserves* the name and says which node is
+restoring it. No node serves such a database. The restore writes the data that belongs in the cluster's state, builds
+the files, and ends with one last change of the record, which removes the reservation. After a failure or a crash, the
+restoring node deletes the database.
+
+Pynori's own backups are rebuilt row by row, and RavenDB's are imported as dumps.
 """
 
 from __future__ import annotations
@@ -201,9 +205,10 @@ class Restore:
         await in_own_thread(partial(restoration.fill, store, self._databases.files.index_path(self._name)), check)
 
     async def _finish(self, restored: Record, original: str, origin: Origin) -> None:
-        """Complete the database's record.
+        """Complete the database's record, which ends the reservation, and decide which of its tasks start.
 
-        `restored` is empty for RavenDB's backups, whose import has already filled it.
+        `restored` is the record from the backup. It is empty for RavenDB's backups, whose import has already filled the
+        record. `original` and `origin` identify the database that was backed up.
         """
         order, with_tasks = self._order, self._state.records.shared(self._record_name) | restored
         if order.disable_tasks or order.start_tasks:

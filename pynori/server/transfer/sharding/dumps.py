@@ -1,4 +1,10 @@
-"""The sections of a dump of a sharded database. Each is joined from the same section of one shard after the other."""
+"""Exports a sharded database as one dump.
+
+A dump consists of *sections*, one for each kind of item. Each shard streams the text of all its sections
+(`serve_dump`). The exporting node builds each section of the dump by reading that section from one shard after the
+other (`JoinedSections`). A shard also sends along what it has counted or skipped, as calls that the exporting node
+repeats on its own `DumpResult`.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +89,7 @@ class JoinedSections:
 
 
 class _Recorded(DumpResult):
-    """A shard's result, which notes the calls that it gets for the result of the whole dump."""
+    """A shard's `DumpResult`, which records the calls that it gets, to be repeated on that of the whole dump."""
 
     def __init__(self, clock: Clock) -> None:
         super().__init__(clock)

@@ -1,4 +1,9 @@
-"""What all exports of a sharded database share: each shard streams items that threads make from its part of a cut."""
+"""The code that all exports of a sharded database share.
+
+An export reads a *cut*, which is a consistent set of snapshots, one of each shard (`sharding/cuts.py`). The exporting
+node calls `open_exports`. Each shard responds with `export_at_cut`, which streams the items that its query threads
+produce from its snapshot.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,10 @@ async def open_exports(server: Server, database: str, call: str, *arguments: Any
 async def export_at_cut(
     server: Server, opened: OpenDatabase, orders: Items, items_of: Callable[[DocumentSnapshot], Iterator[Any]]
 ) -> Items:
-    """Return the items of this shard's snapshot. None of them may be None."""
+    """Wait for the cut, and return a stream of what `items_of` yields for this shard's snapshot.
+
+    No item may be None, because None marks the end.
+    """
     snapshot = await take_at_cut(opened, server.state, orders, lambda index: opened.database.snapshot())
     return _ExportedItems(server, opened, snapshot, items_of(snapshot))
 

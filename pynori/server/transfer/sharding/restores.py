@@ -1,7 +1,11 @@
-"""The shards of a restored database: each gets a node, to which the restoring node streams the rows of its part.
+"""Restores the shards of a sharded database.
 
-The records of all shards are reserved together, and one change of them ends the restore. Until then each node keeps
-its filled files without serving them. After a failure the restoring node deletes the database, as it does any other.
+The backup has one *part* for each shard. The restoring node chooses a node for each shard, and streams the rows of the
+part to it (`ShardRestore`). That node builds the shard's files from the stream (`serve_fill`).
+
+The records of all shards are reserved together, and a single change of them ends the restore. Until then, each node
+keeps its finished files open without serving them. After a failure, the restoring node deletes the database, as it does
+an unsharded one.
 """
 
 from __future__ import annotations
@@ -150,6 +154,7 @@ async def _sent_pieces(restoration: Restoration, check: Check) -> AsyncIterator[
 
 
 def serve_check(server: Server, name: str, group_id: str, input: None) -> None:
+    """Raise AlreadyExists if this node has a folder with the name of a shard that is to be restored."""
     server.databases.refuse_kept_files(name)
 
 
@@ -228,6 +233,7 @@ class _Filling:
         await in_own_thread(lambda check: rows.fill(store, pulled(check), indexes, key), self._check)
 
     async def _serve_at_end(self, database: Database) -> None:
+        """Report the shard as filled, wait for the whole restore to end, and then serve it unless it was deleted."""
         try:
             await _erase_batches(database)
             self.filled.set_result(None)
