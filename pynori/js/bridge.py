@@ -1,10 +1,12 @@
-"""Calls programs with documents: JSON goes in, JSON comes out, and scripts may load documents.
+"""Calls a JavaScript program on documents. Input and output are JSON, and the script may load further documents.
 
-A call in the server's process fetches each document when the script loads it. For a call in a child process, that
-would cost a round trip for each document. Such a call says which documents it did not get, and is repeated with them
-until it asks for nothing more. So is a call that loads more than the event loop has time for. Repeating is safe, since
-a call changes nothing: its last answer says what the script wants to write. A script that loads one document after the
-other would be repeated for each of them. So after a few rounds its child fetches them after all.
+A call in the server's process fetches each document at the moment the script loads it. In a child process, that would
+cost a round trip per document. So such a call instead *asks*: it returns the ids of the documents that it was missing,
+and is repeated with them until it asks for nothing more. The same happens to a call that loads more than the event loop
+has time for. Repeating is safe because a call changes nothing. It only returns what the script wants to write.
+
+A script that follows a chain of references would need one repetition for each link. After SCRIPT_REPEATS rounds, the
+child therefore fetches documents one by one after all.
 """
 
 from __future__ import annotations
@@ -30,23 +32,24 @@ from pynori.runtime.scheduling import gil, jobs
 
 # The JSON of a document with its metadata by its id, or None when there is none.
 Load = Callable[[str], bytes | None]
-# In front of the JSON of a question about what a document carries, which a `Load` gets in the place of an id.
+# A script reads attachments, counters and time series through `Load` too. Instead of an id, it then passes this prefix
+# followed by a request in JSON.
 QUESTION = "\x01"
 
 encode = msgspec.json.Encoder().encode
 
 
 class Write(msgspec.Struct, array_like=True, frozen=True):
-    """What a script writes by put or del, or orders for what a document carries."""
+    """One write that a script requests: a `put` or `del` of a document, or a change to one of its extensions."""
 
-    kind: str  # "put", "del", or the topic of an order, whose body is the array of its values
+    kind: str  # "put", "del", or the kind of an extension command. For the latter, `body` is an array of its arguments.
     id: str
     expected_change_vector: str | None
     body: msgspec.Raw
 
 
 class NewIds(msgspec.Struct, frozen=True):
-    """What a call needs to complete ids: `users/` gets the number and the tag, an empty id is the GUID."""
+    """What a call needs to generate ids: `users/` is completed with the number and the tag, and "" becomes the GUID."""
 
     number: int  # the first one that may be free
     tag: str
@@ -55,7 +58,7 @@ class NewIds(msgspec.Struct, frozen=True):
 
 
 class ScriptOutcome(msgspec.Struct, frozen=True):
-    """The answer of a call, by the kind of its program."""
+    """The result of one call. Which fields are filled depends on the kind of the program."""
 
     document: msgspec.Raw = msgspec.Raw()  # patch: `this` as the script left it
     value: msgspec.Raw = msgspec.Raw()  # project, reduce
@@ -84,7 +87,7 @@ def read_outcome(answer: bytes) -> ScriptOutcome | JavaScriptError:
 
 
 class Input:
-    """What goes into one call, and how often the call was repeated."""
+    """The input of one call, with the documents and compare-exchange values that have been loaded for it so far."""
 
     __slots__ = ("_fields", "loaded", "loaded_bytes", "values")
 
@@ -99,7 +102,7 @@ class Input:
         return sum(map(len, self._fields.values())) + self.loaded_bytes
 
     def call(self, fetch: Fetch | None = None) -> ProgramCall:
-        """The call with the documents that are loaded so far."""
+        """Return a call whose input includes everything that has been loaded so far."""
         fields = dict(self._fields)
         if self.loaded:
             fields["loaded"] = gil.joined_object(self.loaded)
@@ -112,11 +115,14 @@ def document_input(
     document: bytes, id: str | None, arguments: bytes = b"{}", beside: Sequence[bytes | None] = (),
     paths: Sequence[str] = (), new_ids: NewIds | None = None, kept: bytes | None = None,
 ) -> Input:  # fmt: skip
-    """The input for a program over one document (kinds patch and project).
+    """Return the input for running a patch or a projection on one document.
 
-    id: what `id(this)` gives when the metadata has no id. arguments: an object. The documents of further names are
-    `beside`, or those whose ids stand at `paths` in the document. new_ids: for scripts that may store documents.
-    kept: an object of the fields that an index stores, which a projection reads as properties of the document.
+    id: what `id(this)` returns if the document's metadata has no id.
+    arguments: the script's parameters, as a JSON object.
+    beside: the documents for the program's further names, such as the aliases of a query's `load` clause.
+    paths: used instead of `beside`. These are the paths in the document that hold the ids of those documents.
+    new_ids: needed for scripts that may store documents.
+    kept: a JSON object of the fields that an index stores. A projection reads them as properties of the document.
     """
     fields = {"self": document, "id": encode(id), "args": arguments}
     if paths:
@@ -133,10 +139,10 @@ def document_input(
 def call_all(
     runner: ProgramRunner, program: Program, inputs: Sequence[Input], load: Load, value_of: Load | None = None
 ) -> list[ScriptOutcome | JavaScriptError]:
-    """Run the program over each input, and load what it asks for. Gives outcomes or errors, in order.
+    """Run the program on each input, loading the documents that it needs. Return the outcomes or errors in order.
 
-    value_of: the object under a key of the compare-exchange values; None: such scripts have no `cmpxchg`.
-    Raises JavaScriptError when the program does not compile.
+    `value_of` returns the compare-exchange value of a key. If it is None, the script cannot use `cmpxchg`. Raises
+    JavaScriptError if the program does not compile.
     """
     calls = _Calls(runner, program, inputs, load, value_of)
     calls.run(range(len(inputs)), 1)
@@ -192,7 +198,7 @@ class _Calls:
                 self._ends(position, JavaScriptError(f"the script loads documents one after the other, {often}"))
 
     def _ends(self, position: int, answer: bytes | JavaScriptError) -> bool:
-        """Keep an answer; False: it asks for more."""
+        """Store a call's result, and return whether the call is finished. It is not if it asks for more documents."""
         outcome = answer if isinstance(answer, JavaScriptError) else read_outcome(answer)
         self.outcomes[position] = outcome
         if isinstance(outcome, ScriptOutcome) and (outcome.asked or outcome.asked_values):
@@ -201,7 +207,7 @@ class _Calls:
         return True
 
     def _supplied(self, positions: Iterable[int]) -> Iterator[int]:
-        """The calls that have got what they asked for."""
+        """Give each call what it has asked for, and yield it to be repeated. A call that exceeds a limit fails."""
         for position in positions:
             input, outcome = self._inputs[position], self.outcomes[position]
             failure = supply(input, outcome.asked, self._fetched, self._load)
@@ -226,7 +232,10 @@ class _Calls:
         return input.loaded[name] if part == "loaded" else input.values[name]
 
     def _fetch_while_small(self, input: Input, part: str, name: str) -> bytes | None:
-        """Fetch for a call that may run on the event loop. One that loads much has to ask, and so goes to a child."""
+        """Fetch a document for a call that may be running on the event loop.
+
+        Return None once the call has loaded too much. It then has to ask instead, and is repeated in a child process.
+        """
         if input.loaded_bytes > SCRIPT_SHORT_INPUT_SIZE_MAX or self._part_loaded_bytes > SCRIPT_PART_SIZE_BYTES:
             return None
         fetched = self._fetch(input, part, name)

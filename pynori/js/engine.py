@@ -1,13 +1,14 @@
-"""Runs programs of JavaScript in contexts of quickjs-ng: text in, text out, within limits of time, memory and stack.
+"""Runs JavaScript programs in quickjs-ng, within limits on time, memory and stack. Input and output are JSON.
 
-A Program is what is compiled: a kind of `prelude.js`, the texts of its sources, and names. A context holds one program.
-It is kept for the next call of the same program, and one caller at a time uses it. A context whose call hits a limit is
-thrown away. Scripts cannot reach Python; `prelude.js` lists everything that they can reach.
+A `Program` consists of a kind (such as "patch" or "map", see `prelude.js`), source texts, and names. A `ScriptContext`
+is an interpreter in which one program has been compiled. `ScriptEngine` keeps contexts for later calls of the same
+program, and lends each to one caller at a time. A context is discarded when a call hits a limit. Scripts cannot reach
+Python. `prelude.js` lists everything that they can reach.
 
-The binding (`pynori_core.scripts`) releases the GIL while a script runs, but the thread waits for the script. The
-engine looks at the time only between steps of a script, and a step may take minutes. So a program that is not known to
-have short steps belongs into a process that can be killed: scripts.py decides. The time of a call is the CPU time of
-its thread.
+The binding (`pynori_core.scripts`) releases the GIL while a script runs, but the calling thread waits for it. A call's
+time is the CPU time of that thread. QuickJS checks it only between the steps of a script, and a single step may take
+minutes. So a program that is not known to have short steps must run in a process that can be killed. `scripts.py` makes
+that decision.
 """
 
 from __future__ import annotations
@@ -73,7 +74,8 @@ GUARDED_DEFINE_TIME_MS = 50  # the same on the event loop
 
 PROGRAM_CONTEXTS_MAX = 8  # kept for one program, which several threads may run at the same time
 
-NAMING_KINDS = ("patch", "project")  # their names become parameters; those of other kinds are sources
+# For these kinds, `Program.names` are aliases that become parameters. For the others, they are additional sources.
+NAMING_KINDS = ("patch", "project")
 
 RUN = "run"
 RUN_MANY = "run_many"  # plain calls, a line each (many.py)
@@ -120,10 +122,13 @@ class ScriptLimits:
     time_ms: int = SCRIPT_TIME_MS_MAX
     memory_size_bytes: int = SCRIPT_MEMORY_SIZE_BYTES_MAX
     stack_size_bytes: int = SCRIPT_STACK_SIZE_BYTES_MAX
-    is_guarded: bool = False  # a call is given up before it takes a long step, as guard.js says
+    is_guarded: bool = False  # Load guard.js, which abandons a call before it takes a long step.
 
     def for_input(self, size: int) -> ScriptLimits:
-        """The limits of a call whose documents have this size: each megabyte adds the time, and half of the memory."""
+        """Return the limits for a call whose input has `size` bytes.
+
+        Each megabyte adds the base time once more, and half of the base memory. Guarded limits never grow.
+        """
         megabytes = size // MIB
         if not megabytes or self.is_guarded:
             return self
@@ -158,10 +163,10 @@ class ProgramRunner(Protocol):
     """Runs programs: in this process (ScriptEngine) or in a child (ScriptWorkers)."""
 
     def define(self, program: Program) -> Any:
-        """Compile; returns what the program says of itself. Raises JavaScriptError."""
+        """Compile a program, and return its description, such as what an index maps. Raises JavaScriptError."""
 
     def run(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
-        """The text that each call gives, or how it failed. Raises JavaScriptError when the program does not compile."""
+        """Make the calls, and return each one's output or error. Raises JavaScriptError if compiling fails."""
 
 
 @runtime_checkable
@@ -169,7 +174,7 @@ class FetchingRunner(Protocol):
     """A runner that can hand documents to a call while it runs."""
 
     def run_fetching(self, program: Program, text: str | bytes, fetch: Fetch) -> bytes | JavaScriptError:
-        """The text that one call gives, or how it failed. A JavaScriptError of `fetch` ends the call."""
+        """Make one call, and return its output or error. A JavaScriptError from `fetch` ends the call."""
 
 
 class ErrorAnswer(msgspec.Struct):
@@ -199,7 +204,7 @@ def _load_engine() -> None:
 
 
 class ScriptContext:
-    """One context with one program."""
+    """An interpreter with one compiled program. Only one thread at a time may use it."""
 
     __slots__ = (
         "_interpreter", "_limits", "_memory_max", "_program", "_reads_partially", "_texts", "described", "spoilt",
@@ -261,7 +266,7 @@ class ScriptContext:
         self._interpreter.limit(limits.time_ms, min(limits.memory_size_bytes, self._memory_max))
 
     def call(self, operation: str, text: bytes, fetch: Fetch | None = None, loader: object = None) -> bytes:
-        """One operation of the prelude. Raises JavaScriptError, and what `fetch` raises."""
+        """Run one operation of the prelude and return its output. Raises JavaScriptError, and what `fetch` raises."""
         try:
             answer = self._interpreter.call(operation, text, fetch, loader)
         except ScriptStopped as error:
@@ -337,7 +342,10 @@ def _extensions_for(program: Program, is_guarded: bool) -> list[str]:
 
 
 def _require_memory(size_bytes: int) -> None:
-    """Raise MemoryError if the system refuses so much. The engine reports that just as it reports its own limit."""
+    """Raise MemoryError if the operating system refuses to allocate this much.
+
+    QuickJS reports a refusal by the system and its own memory limit in the same way. This test tells them apart.
+    """
     try:
         mmap.mmap(-1, size_bytes, mmap.MAP_PRIVATE).close()
     except OSError:
@@ -364,13 +372,13 @@ class ScriptEngine(Locked):
         self._idle: LruCache[Program, list[ScriptContext]] = LruCache(contexts_max)
 
     def define(self, program: Program) -> Any:
-        """Compile; returns what the program says of itself. Raises JavaScriptError."""
+        """Compile a program, and return its description, such as what an index maps. Raises JavaScriptError."""
         script = self._take(program)
         self._give_back(program, script)
         return script.described
 
     def run(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
-        """The text that each call gives, or how it failed. Raises JavaScriptError when the program does not compile."""
+        """Make the calls, and return each one's output or error. Raises JavaScriptError if compiling fails."""
         script = self._take(program)
         answers: list[bytes | JavaScriptError] = []
         try:
@@ -411,7 +419,7 @@ class ScriptEngine(Locked):
             contexts = self._idle.get(program)
             if contexts is None:
                 self._idle.put(program, [script])
-            elif not contexts:  # its entry has kept its size
+            elif not contexts:  # The cache entry still has the size of at least one context.
                 contexts.append(script)
             elif len(contexts) < self._program_contexts_max:
                 self._idle.put(program, [*contexts, script], size=len(contexts) + 1)

@@ -1,11 +1,11 @@
-"""Maps and reduces of JavaScript indexes, as functions over batches of JSON.
+"""Runs the maps and the reduce of a JavaScript index on batches of JSON documents.
 
-`JavaScriptMap` holds the maps of one index, `JavaScriptReduce` its reduce. Both run where their Runner runs. The worker
-of an index gives `Scripts.workers`, so that maps do not hold the server's GIL. When a map fails for a document, its
-error stands in place of its entries.
+`JavaScriptMap` holds the maps of one index, and `JavaScriptReduce` its reduce. Both take a runner, which decides where
+the scripts run. An index's worker passes `Scripts.workers`, so that maps run in child processes and do not hold the
+server's GIL. If a map fails for a document, the error is returned in place of that document's entries.
 
-An entry is what a map gives for a document. Its JSON goes into the reduce as it is. For an index without a reduce,
-`entry_fields` gives the names, values and options of the fields.
+An *entry* is an object that a map returns for a document. Its JSON goes to the reduce unchanged. For an index without a
+reduce, `entry_fields` extracts the names, values and options of its fields.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ DYNAMIC_FIELDS = "_"
 
 @dataclass(frozen=True, slots=True)
 class MapDescription:
-    """What the text of one map says that it maps."""
+    """What one map reads, as its source text declares."""
 
     source: str  # "Documents", "Counters" or "TimeSeries"
     collections: tuple[str, ...] | None  # None: every one
@@ -44,7 +44,10 @@ class MappedDocument:
 
 @dataclass(frozen=True, slots=True)
 class EntryField:
-    """One field of an entry. None: the entry does not say it, so the index's definition decides."""
+    """One field of an entry.
+
+    An option is None if the entry does not set it, and the index's definition then applies.
+    """
 
     name: str
     value: Any  # as msgspec reads JSON; of a spatial one None
@@ -93,12 +96,13 @@ class JavaScriptMap:
         self, documents: Sequence[bytes], load: Load = load_nothing, *, collection: str | None = None,
         name: str | None = None, value_of: Load | None = None,
     ) -> list[MappedDocument | JavaScriptError]:  # fmt: skip
-        """Run each document through the maps of its collection; gives their results or errors, in order.
+        """Run each document through the maps of its collection, and return the results or errors in order.
 
-        documents: JSON with the metadata; of counters {"Name", "Value", "DocumentId"}, of time series {"DocumentId",
-        "Name", "Start", "End", "Count", "Entries": [{"Timestamp", "Value", "Values", "Tag"}]}. load: gives the
-        documents that maps load, from the snapshot that is being indexed. collection, name: of counters and time
-        series, which do not say it themselves. value_of: as in `call_all`.
+        documents: the JSON of each document, with its metadata. A counter is {"Name", "Value", "DocumentId"}. A time
+        series is {"DocumentId", "Name", "Start", "End", "Count", "Entries": [{"Timestamp", "Value", "Values", "Tag"}]}.
+        load: reads the documents that maps load, from the snapshot that is being indexed.
+        collection, name: given for counters and time series, to choose the maps that apply to them.
+        value_of: as in `call_all`.
         """
         about = {"id": b"null", "collection": encode(collection), "name": encode(name)}
         inputs = [Input({"self": document, **about}) for document in documents]
@@ -122,7 +126,7 @@ class JavaScriptReduce:
         runner.define(self._program)
 
     def keys(self, entries: Sequence[bytes]) -> list[str | JavaScriptError]:
-        """The key of each entry as JSON. Equal keys are equal texts."""
+        """Return the grouping key of each entry as JSON. Equal keys give identical strings."""
         if not entries:
             return []
         (outcome,) = self._call([group_input(entries, keys=True)])
@@ -137,9 +141,10 @@ class JavaScriptReduce:
         ]
 
     def reduce_batch(self, groups: Sequence[Sequence[bytes]]) -> list[bytes | JavaScriptError | None]:
-        """The result's JSON for each group of entries with one key; None when the aggregation gives no object.
+        """Reduce each group of entries that share a key. Return the JSON of each result, or None if it is not an
+        object.
 
-        A result may stand among the entries of a later call, with others of the same key.
+        A result may be passed back as an entry in a later call, together with other entries of the same key.
         """
         results: list[bytes | JavaScriptError | None] = []
         for outcome in self._call([group_input(group, keys=False) for group in groups]):
@@ -188,7 +193,7 @@ def dynamic_fields(value: Any) -> list[EntryField]:
 
 
 def entry_field(name: str, value: Any) -> EntryField:
-    """A field from its value, which may be an object that says more."""
+    """Build a field from its value, unwrapping `$value`, `$name`, `$options`, `$boost` and `$spatial` if present."""
     if not isinstance(value, dict):
         return EntryField(name, value)
     if "$spatial" in value:
@@ -213,7 +218,7 @@ def entry_field(name: str, value: Any) -> EntryField:
 
 
 def place(value: Any) -> str | tuple[float, float] | None:
-    """The place that createSpatialField was given; None when it is no place."""
+    """Return the argument of createSpatialField as well-known text or as coordinates, or None if it is neither."""
     if isinstance(value, str):
         return value
     if isinstance(value, list) and len(value) == 2 and all(is_number(one) for one in value):

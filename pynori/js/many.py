@@ -1,10 +1,12 @@
-"""Runs a patch, a projection or an ETL script over many documents, as far as its calls are plain.
+"""The fast path for running a patch, a projection or an ETL script on many documents.
 
-A plain call needs its document and the arguments, gives a value, and does nothing else: it writes and throws nothing.
-Such calls do not depend on each other. They run as native steps (simple.py), or else many in one call of the engine: a
-few in this process, where those of a query may also load documents, and more in child processes side by side. Nobody
-can tell when they ran, so children may begin while the caller reads on. The caller makes the remaining calls one by one
-(bridge.py).
+It handles only *plain* calls. A plain call needs nothing but its document and the arguments, and only returns a value:
+it writes nothing and throws nothing. Such calls are independent of each other, so they can be batched. They run as
+native steps if the script is simple (simple.py). Otherwise many documents go into one call of the engine, one per line.
+A small batch runs in this process, where the calls of a query may also load documents. A large one is split among child
+processes. Since plain calls have no side effects, children may start on a batch while the caller is still reading.
+
+The result for a call that was not made is b"". The caller makes those calls one by one, through bridge.py.
 """
 
 from __future__ import annotations
@@ -51,9 +53,10 @@ class PlainCalls:
         load: Load | None = None,
         snapshot: DocumentSnapshot | None = None,
     ) -> None:
-        """load: reads from a snapshot that no call changes. Without it, a call that loads is not plain.
+        """Prepare to call a program with the same `arguments` for every document.
 
-        snapshot: the one that `load` reads. The engine then reads ordinary documents from it without Python.
+        load: reads a document from a snapshot that no call changes. Without it, a call that loads is not plain.
+        snapshot: the snapshot that `load` reads. If given, the engine reads ordinary documents from it without Python.
         """
         from pynori.js.simple import steps_of
 
@@ -65,7 +68,7 @@ class PlainCalls:
         self._loaded_bytes = 0  # by the calls of the current part
         self._steps = steps_of(program)
         self._is_proven = False  # the last calls in children were all plain
-        self._pause = 0  # batches for which the children are not asked, since calls were not plain
+        self._pause = 0  # How many more batches skip the engine, because recent calls were not plain.
         self._begun: deque[tuple[Sequence[bytes], Answers]] = deque()
 
     @property
@@ -89,7 +92,10 @@ class PlainCalls:
         return self._is_proven
 
     def begin(self, documents: Sequence[bytes]) -> bool:
-        """Have a child begin with documents that `run` gets later, in the same order. False: that would not pay."""
+        """Start a child process on documents that will later be passed to `run`, in the same order.
+
+        Return False, and start nothing, if that would not be worthwhile.
+        """
         if self.is_simple or not self._is_proven or len(documents) <= SCRIPT_SHORT_CALLS_MAX:
             return False
         if sum(map(len, documents)) > SCRIPT_AHEAD_SIZE_BYTES_MAX:
@@ -103,9 +109,9 @@ class PlainCalls:
         self._begun.clear()
 
     def run(self, documents: Sequence[bytes]) -> list[bytes]:
-        """The JSON that each call gives; b"" where it was not made. Raises ScriptWouldBlock on the event loop.
+        """Return the JSON result for each document, or b"" where the call was not made.
 
-        documents: JSON without line breaks.
+        The documents must be JSON without line breaks. Raises ScriptWouldBlock on the event loop if a child is needed.
         """
         if self._begun:
             begun, wait = self._begun.popleft()
@@ -139,9 +145,10 @@ class PlainCalls:
         return results
 
     def run_joined(self, lines: bytes) -> bytes:
-        """As `run_in_engine` for the lines of one part, with line breaks between them. The arguments must be plain.
+        """Like `run_in_engine`, but for one part whose lines are already joined. `has_plain_arguments` must be true.
 
-        Each result follows a line break. From the first call that was not made, the results are empty or missing.
+        In the returned bytes, each result is preceded by a line break. From the first call that was not made, the
+        results are empty or missing.
         """
         call = self._call([lines])
         if len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX:  # smaller parts may still run in this process
@@ -168,9 +175,9 @@ class PlainCalls:
         return results + [b""] * (len(documents) - len(results))
 
     def _try_single(self, line: bytes) -> list[bytes]:
-        """Make a single call of a query, which gains by reading its documents partially.
+        """Make a single call of a query in this process. This is worthwhile because it reads documents only partially.
 
-        It never goes to a child, where a script that does not end would use up its time twice.
+        The call never goes to a child, where a script that does not end would use up its time twice.
         """
         call = self._call([line])
         if self._load is None or len(call.text) > SCRIPT_SHORT_INPUT_SIZE_MAX or not self.is_short:
@@ -211,7 +218,7 @@ class PlainCalls:
 
     def _run_children(self, documents: Sequence[bytes]) -> list[bytes]:
         parts = list(parts_of(documents))
-        # One part tries the script out, so that one that never ends costs the time of one call.
+        # Try an unproven script on a single part, so that an endless loop uses up the time of only one call.
         first = 0 if self._is_proven else 1
         results = self._run_parts(parts[:first])
         if all(results):
@@ -242,7 +249,10 @@ def _results(parts: Sequence[Sequence[bytes]], wait: Answers) -> list[bytes]:
 
 
 def parts_of(documents: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
-    """Runs of documents within SCRIPT_MANY_SIZE_BYTES; a larger document is alone."""
+    """Split documents into consecutive parts of at most SCRIPT_MANY_SIZE_BYTES.
+
+    A larger document is a part by itself.
+    """
     ends, start = list(accumulate(map(len, documents), initial=0)), 0
     while start < len(documents):
         end = max(start + 1, bisect_right(ends, ends[start] + SCRIPT_MANY_SIZE_BYTES) - 1)

@@ -1,15 +1,18 @@
-"""Lets scripts read through null, as RavenDB's do: `order.ShipTo.City` is undefined when there is no `ShipTo`.
+"""Rewrites scripts so that reading a property of null does not throw, as in RavenDB.
 
-Scripts rely on this for documents that lack properties, and the engine knows only `?.` for it. So each `.name` and
-`[key]` that reads becomes `?.name` and `?.[key]` before the script is compiled. Targets of assignments stay as they
-are. So does what the grammar does not allow to be optional: `new a.b()`, `super.x`, tagged templates.
+Scripts rely on this for documents that lack properties: `order.ShipTo.City` is undefined if there is no `ShipTo`.
+QuickJS offers that only through `?.`, so each `.name` and `[key]` that is read becomes `?.name` and `?.[key]` before
+the script is compiled. Targets of assignments stay as they are. So does whatever the grammar does not allow to be
+optional: `new a.b()`, `super.x` and tagged templates.
 
-Projections go further, since LINQ writes them for typed results: a property of nothing is null, and a missing list is
-empty. There `a[b]` becomes `__held(a)[b]` and `a.map(f)` becomes `__listed(a)?.map(f)`, with the functions of
-prelude.js, wherever the accesses begin at a name. A call is slow, so `a.b` becomes `(a??__nothing).b` where it can.
+Projections go further, because LINQ generates them for typed results. There, a property of a missing value is null, and
+a missing list is empty. Wherever the accesses begin at a name, `a[b]` becomes `__held(a)[b]` and `a.map(f)` becomes
+`__listed(a)?.map(f)`, with the helpers of prelude.js. Since a call is slow, `a.b` becomes `(a??__nothing).b` where
+possible.
 
-This module reads tokens, not the whole grammar, and yet a sound script stays sound. When the result does not compile,
-the caller compiles the original. When brackets do not match, the script is not changed.
+`Reader` makes one pass over the tokens, without parsing the whole grammar. It collects each *chain*, which is a value
+with the accesses that follow it, and notes what to insert when the chain ends. If brackets do not match, the script is
+left unchanged. If the result does not compile, the caller compiles the original.
 """
 
 from __future__ import annotations
@@ -26,7 +29,7 @@ _BEFORE_VALUE = frozenset(
     ["return", "typeof", "instanceof", "in", "of", "new", "delete", "void", "throw", "case", "do", "else", "yield",
      "await", "let", "const", "var", "async", "extends", "default", "export", "static", "get", "set"]
 )  # fmt: skip
-# A brace behind one of these opens a block; behind anything else that expects a value, an object.
+# A brace after one of these opens a block. After anything else that expects a value, it opens an object.
 _BEFORE_BLOCK = frozenset(["", ";", "{", "}", "=>", ")", "else", "do", "try", "finally"])
 # A parenthesis after these begins a value. After other tokens it may continue the statement of the line before.
 _BEFORE_GROUP = ASSIGNMENTS | frozenset(
@@ -34,7 +37,7 @@ _BEFORE_GROUP = ASSIGNMENTS | frozenset(
      "!=", "===", "!==", "&&", "||", "??"]
 )  # fmt: skip
 _NOT_OPTIONAL = frozenset(["super", "import", "new"])
-# What a missing list answers as an empty one does.
+# The methods for which a projection treats a missing list as an empty one.
 LIST_METHODS = frozenset(
     ["map", "flatMap", "filter", "reduce", "some", "every", "includes", "indexOf", "findIndex", "concat", "slice",
      "sort", "reverse"]
@@ -53,7 +56,7 @@ class Access:
 
 @dataclass(slots=True)
 class Chain:
-    """A value and the accesses behind it, up to the next operator."""
+    """A value (its `head`) and the accesses that follow it, up to the next operator."""
 
     head: str
     is_new: bool = False  # behind `new`, and not called yet
@@ -67,7 +70,8 @@ class Chain:
         """The positions and the texts that let its accesses pass through null."""
         found = []
         wrapped = []
-        follows_method = False  # which gives undefined for null: that is no missing list
+        # The previous access was a call. That gives undefined for null, which must not count as a missing list.
+        follows_method = False
         for access in self.accesses:
             is_of_list = access.name in LIST_METHODS if access.is_called else access.name == "length"
             if self.start is None or (follows_method if is_of_list else access.is_called):
@@ -94,7 +98,7 @@ def _wrapper(access: Access, may_open_group: bool) -> tuple[str, str]:
 
 @dataclass(slots=True)
 class Frame:
-    """An open bracket. chain: goes on behind the closing one."""
+    """An open bracket. `chain` is the chain that continues after the closing bracket."""
 
     bracket: str  # ( [ { or ${
     chain: Chain | None = None
@@ -110,7 +114,7 @@ class NullSafe:
     insertions: tuple[tuple[int, int, int], ...] = ()  # line and column in the original, from 1; how many characters
 
     def original_column(self, line: int, column: int) -> int:
-        """Where a column of the changed text was before."""
+        """Convert a column of the rewritten source to the column in the original, for error messages."""
         shift = 0
         for at_line, at_column, size in self.insertions:
             if at_line == line and at_column + shift < column:
@@ -287,7 +291,10 @@ class Reader:
         chain.accesses.append(Access(self._position, "?" if kind == "." else "?."))
 
     def _end_chain(self, behind: str) -> None:
-        """behind: what ends it, where that says whether it is written to."""
+        """End the current chain, and record its insertions unless it is being written to.
+
+        `behind` is the token after the chain, if that may be an assignment operator, `++` or `--`.
+        """
         chain = self._chain
         self._chain = None
         self._member = self._is_new = self._is_updated = False

@@ -1,8 +1,9 @@
-"""Runs the scripts of a process: those that are known to be short at once, all others in child processes.
+"""Decides where each script runs: in the server's own process if it is known to be short, and otherwise in a child.
 
-A call in the server's process delays everything else, and nothing could stop one that hangs. So only programs run there
-whose steps are short (short.py), with small inputs and little time, memory and stack. A call that needs more after all
-is repeated in a child, and its program goes to a child for some seconds. A child can be killed, and ends by its time.
+A call in the server's process delays everything else, and could not be stopped if it hung. So only programs whose steps
+are short (short.py) run there, with small inputs and tight limits on time, memory and stack. A call that exceeds those
+limits is repeated in a child process, and its program is sent to children for the next few seconds. A child can always
+be killed when its time is up.
 """
 
 from __future__ import annotations
@@ -45,11 +46,11 @@ _now_ms = SystemClock().monotonic_ms
 
 
 class ScriptWouldBlock(Exception):
-    """The event loop asked for calls that belong into a child. They have to be asked for in a thread."""
+    """Raised on the event loop for calls that need a child process. The caller must repeat them in a thread."""
 
 
 class Scripts:
-    """The engine of this process and its children: a Runner that chooses between them."""
+    """A ProgramRunner that chooses between the engine of this process and the child processes."""
 
     def __init__(self, server_time_ms: int = SCRIPT_SERVER_TIME_MS_MAX, limits: ScriptLimits | None = None) -> None:
         self.engine = ScriptEngine(
@@ -62,7 +63,7 @@ class Scripts:
         self._threads = ThreadPoolExecutor(SCRIPT_THREADS_MAX, "pynori-script")
 
     def define(self, program: Program) -> Any:
-        """Compile; returns what the program says of itself. Raises JavaScriptError.
+        """Compile a program, and return its description, such as what an index maps. Raises JavaScriptError.
 
         It may wait for a child, so it belongs in a thread.
         """
@@ -72,7 +73,7 @@ class Scripts:
         return self.workers.define(program)
 
     def run(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
-        """The text that each call gives, or how it failed. Raises JavaScriptError when the program does not compile.
+        """Make the calls, and return each one's output or error. Raises JavaScriptError if compiling fails.
 
         Raises ScriptWouldBlock on the event loop when it has to wait for a child.
         """
@@ -100,7 +101,7 @@ class Scripts:
         return self.workers.run(program, calls)
 
     def run_side_by_side(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
-        """As `run`, in all the children that one owner may have."""
+        """Like `run`, but spread the calls over as many child processes as one owner may use."""
         if asyncio._get_running_loop() is not None:
             raise ScriptWouldBlock
         share = max(1, math.ceil(len(calls) / SCRIPT_WORKERS_MAX))
@@ -108,7 +109,7 @@ class Scripts:
         return self.workers.run(program, calls[:share]) + [answer for each in others for answer in each.result()]
 
     def begin(self, program: Program, calls: Sequence[ProgramCall]) -> Future[list[bytes | JavaScriptError]]:
-        """As `run`, in a child, while the caller goes on. The calls belong to the caller's job."""
+        """Start the calls in a child process, and return a future. They count as work of the caller's job."""
         return self._threads.submit(copy_context().run, self.workers.run, program, calls)
 
     def run_fetching(self, program: Program, text: str | bytes, fetch: Fetch) -> bytes | JavaScriptError:
@@ -120,7 +121,7 @@ class Scripts:
     def call_short(
         self, program: Program, input: Input, load: Load, value_of: Load | None = None
     ) -> ScriptOutcome | None:
-        """Run one call on the event loop; None when it belongs into a child. Raises JavaScriptError."""
+        """Run one call on the event loop, or return None if it needs a child process. Raises JavaScriptError."""
         if input.size_bytes > LOOP_BODY_SIZE_BYTES_MAX:
             return None
         try:

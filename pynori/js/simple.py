@@ -1,8 +1,14 @@
-"""Compiles simple patches, query scripts and ETL scripts to native steps (`pynori_core.bulk`), which need no engine.
+"""Compiles simple patches, query scripts and ETL scripts to native steps, which run without the JavaScript engine.
 
-A simple script reads, sets and deletes properties, calls the common methods of arrays, computes, compares, decides by
-`if` and loops by `for`. That of a query may also call its declared functions. This module accepts only texts that are
-valid JavaScript and whose meaning it knows. Everything else is left to the engine, which also words all errors.
+A *simple* script reads, sets and deletes properties, calls the common methods of arrays and strings, computes,
+compares, and uses `if` and `for`. A query's script may also call the functions that the query declares.
+
+A *step* is a node of an expression tree: an operation, a text such as a property's name, and the indexes of the steps
+that are its operands. `pynori_core.bulk` evaluates them. Variables are properties of a hidden *scope* object. At run
+time a step may *give up* on a document, which then goes to the engine.
+
+This module accepts only valid JavaScript whose meaning it knows exactly. For anything else, `require` raises NotSimple
+and the script is left to the engine, which also produces all error messages.
 """
 
 from __future__ import annotations
@@ -107,12 +113,16 @@ def steps_for_stored(program: Program, id_paths: Sequence[Sequence[str]]) -> Scr
 
 
 def require(condition: object) -> None:
+    """Raise NotSimple, which leaves the script to the engine, unless the condition holds."""
     if not condition:
         raise NotSimple
 
 
 class _Compiler:
-    """A recursive descent. A method that reads a part of the text returns the position of its step."""
+    """A recursive descent parser that emits steps. It compiles patches, and its subclasses the other kinds.
+
+    Each method that parses a construct returns the index of the step that evaluates it.
+    """
 
     def __init__(self, program: Program) -> None:
         self._go_to(_tokens_of(program.sources[0]), 0)
@@ -130,9 +140,10 @@ class _Compiler:
 
     def compile(self) -> ScriptSteps:
         used = self._all_tokens()
-        require("??" not in used or used.isdisjoint(("||", "&&")))  # side by side they are an error
+        # JavaScript forbids mixing them without parentheses.
+        require("??" not in used or used.isdisjoint(("||", "&&")))
         start = self._begin()
-        if "id" in used:  # kept aside, since the script may change the metadata
+        if "id" in used:  # Save the id at the start, since the script may change the metadata.
             id = self._member(self._member(self._this, "@metadata"), "@id")
             start = self._step(
                 ";", start, self._step("=", self._scope, self._step("??", id, self._json("null")), text="id")
@@ -172,7 +183,7 @@ class _Compiler:
         return token
 
     def _takes(self, *tokens: str) -> str:
-        """The next token if it is one of these, else an empty text."""
+        """Consume and return the next token if it is one of these. Otherwise return ""."""
         return self._take() if self._next in tokens else ""
 
     def _expect(self, *tokens: str) -> None:
@@ -180,6 +191,7 @@ class _Compiler:
             require(self._takes(token))
 
     def _step(self, operation: str, *operands: int, text: str = "") -> int:
+        """Append a step, and return its index."""
         require(len(self._steps) < STEPS_MAX)
         self._steps.append((operation, text.encode(), operands))
         return len(self._steps) - 1
@@ -195,7 +207,7 @@ class _Compiler:
         return name
 
     def _new_variable(self, name: str) -> str:
-        """Declare a name, and return its property of the scope. No other variable of that name has the same one."""
+        """Declare a variable, and return its property name in the scope object, which is unique to this declaration."""
         slot = f"{name} {len(self._steps)}"
         self._names = self._names | {self._new_name(name): self._member(self._scope, slot)}
         return slot
@@ -207,7 +219,10 @@ class _Compiler:
     # ---- statements
 
     def _statements(self, end: str) -> int:
-        """A variable is known from its declaration to the end of its block, also if `var` declares it."""
+        """Parse statements up to the token `end`.
+
+        Variables are visible only to the end of the block, even with `var`.
+        """
         outer = self._names
         done = self._step("undefined")
         while self._next != end:
@@ -299,7 +314,7 @@ class _Compiler:
         return loop
 
     def _throw(self) -> int:
-        """The value is only checked for its syntax: the step gives the run up, and the engine throws."""
+        """Parse a `throw`. Its value is only checked for syntax, since the step gives up and lets the engine throw."""
         require(not self._begins_line)
         if self._takes("new"):
             require(self._takes(*ERRORS))
@@ -309,10 +324,14 @@ class _Compiler:
         return self._step("throw")
 
     def _ended(self, statement: int) -> int:
+        """Require the end of a statement, and return `statement`."""
         require(self._takes(";") or self._next in ("}", END) or (self._begins_line and _NAME.fullmatch(self._next)))
         return statement
 
     def _change(self) -> int:
+        """Parse an assignment, an increment, or the call of a method that is accepted as a
+        statement, such as `push`.
+        """
         start = len(self._steps)
         read = self._chain()
         if self._steps[read][0] in REMOVING_METHODS:
@@ -342,7 +361,11 @@ class _Compiler:
         raise NotSimple
 
     def _pushes(self, owner: int) -> int:
-        """Each item is appended before the next is computed, so the later ones must be arguments of the script."""
+        """Parse the arguments of `push`.
+
+        Unlike in JavaScript, each item is appended before the next is evaluated. So the items after the first must be
+        parameters of the script, which appending cannot change.
+        """
         require(self._takes("("))
         made = self._step("push", owner, self._expression())
         while self._takes(","):
@@ -361,6 +384,7 @@ class _Compiler:
     # ---- expressions
 
     def _closed(self, inside: int, token: str) -> int:
+        """Require `token` as the next token, and return the step `inside`."""
         require(self._takes(token))
         return inside
 
@@ -476,7 +500,11 @@ class _Compiler:
         return self._accesses(self._head(), begins_at_name=True)
 
     def _accesses(self, read: int, *, begins_at_name: bool, follows_call: bool = False) -> int:
-        """Where a projection reads through null by other rules than its usual ones (null_safe.py), null gives up."""
+        """Parse the property accesses, subscripts and method calls that follow the value `read`.
+
+        In some positions a projection treats null differently than usual (see null_safe.py). A step "present" is
+        inserted there, which gives up on null.
+        """
         while access := self._takes(".", "["):
             name = self._name() if access == "." else ""
             is_call = access == "." and self._next == "(" and name not in STATEMENT_METHODS
@@ -692,7 +720,7 @@ class _ProjectionCompiler(_Compiler):
         return self._step("call", self._step(";", start, block), self._member(self._scope, slot))
 
     def _callback_block(self) -> int:
-        """It may change nothing outside itself, since operands are not always evaluated in their order."""
+        """Parse a callback's block. It may change nothing outside itself, as operands may be evaluated out of order."""
         outer_variables = self._variables
         outer_own = self._own
         self._variables = set()
@@ -703,7 +731,10 @@ class _ProjectionCompiler(_Compiler):
         return body
 
     def _for_each(self, array: int) -> int:
-        """The loop reads a copy, since `forEach` does not visit what is appended. No item may move meanwhile."""
+        """Parse `array.forEach(...)` as a loop over a copy of the array, since `forEach` skips appended items.
+
+        The body must not move items, because the copy would not reflect that.
+        """
         outer = self._names
         start = len(self._steps)
         self._expect("(")
@@ -746,7 +777,10 @@ class _StoredCompiler(_ProjectionCompiler):
             self._start = self._step(";", self._start, assignment)
 
     def _load_clause(self, id_path: Sequence[str]) -> int:
-        """A longer path that leads nowhere gives up, since its dots may belong to the name of a property."""
+        """Return the step that loads the document whose id is at a path.
+
+        If a path of several names finds nothing, the step gives up, because the dots may be part of a property's name.
+        """
         holder, *names = id_path
         id = self._names[holder]
         for name in names:
@@ -767,7 +801,10 @@ class _StoredCompiler(_ProjectionCompiler):
 
 
 class _EtlCompiler(_Compiler):
-    """A call `loadToName({...})` appends to a list, which takes the place of `this` at the end (see etl.js)."""
+    """Compiles an ETL script.
+
+    Each `loadToName({...})` appends to a list, which is the result in the end (see etl.js).
+    """
 
     def __init__(self, program: Program) -> None:
         require(program.names[0] != "olap")
@@ -801,7 +838,7 @@ class _EtlCompiler(_Compiler):
         return self._ended(self._closed(self._step("push", self._loads, load), ")"))
 
     def _target(self, read: int) -> tuple[int, str]:
-        """A loaded object is written at the end, so only variables may change after a load."""
+        """Refuse changes to objects after a `loadTo`, since a loaded object is serialized only when the script ends."""
         owner, name = super()._target(read)
         if owner != self._scope:
             require(not self._has_loaded)
@@ -809,7 +846,7 @@ class _EtlCompiler(_Compiler):
         return owner, name
 
     def _loop(self) -> int:
-        """A change that stands before a load in a loop also runs after it."""
+        """Refuse a loop that changes objects if there is a `loadTo`: the next iteration would change them after it."""
         count_before = self._change_count
         loop = super()._loop()
         require(not self._has_loaded or self._change_count == count_before)
@@ -837,6 +874,6 @@ def _inside(token: str) -> str:
 
 
 def _property(name: str) -> str:
-    """A name that JavaScript treats like any other."""
+    """Return a property name, unless JavaScript treats it specially because it is inherited or begins with a digit."""
     require(name not in INHERITED and not name[:1].isdigit())
     return name

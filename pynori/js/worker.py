@@ -1,19 +1,22 @@
-"""Runs programs in child processes, for scripts that are not known to be short: only a process can always be ended.
+"""Runs programs in child processes. This is for scripts that may not be short, since only a process can be killed.
 
-A child keeps nothing but compiled programs. It reads a frame with a program and its calls. It answers with frames of
-outcomes, one at least every few milliseconds. A call that has used up its time ends at its next step. When that does
-not come, the kernel ends the child. A child that computes for much longer without a word is killed from outside. The
-calls that it has not answered are repeated one by one, so that a bad call costs no other call its answer.
+The first half of this file is the parent's side. Run as a program, the file is the child.
 
-All of these limits count CPU time, so a child may wait for the CPU as long as it has to. One that neither runs nor
-waits for the CPU is killed too. No script can cause that, so its caller is told to try again. Nor is it the fault of a
-script when somebody else kills its child, such as a kernel that is short of memory: another child repeats the calls.
+The parent sends an *order*: a program and its calls. The child responds with frames of results, at least one every few
+milliseconds. An order lasts for one turn of the scheduler (shares.py), and calls that have not begun by then are left
+to the next order. Between orders, a child keeps only its compiled programs.
 
-An order is one turn (shares.py): a child leaves the calls that it has not begun by then to the next order. Every wait
-of the parent looks at the job of its thread, and a job that ends takes its child with it.
+A call that has used up its time is stopped at its next step. If that step never comes, a timer makes the kernel end the
+child. As a last resort, the parent kills a child that computes for much longer without responding. The unanswered calls
+are then repeated one by one, so that only the faulty call fails.
 
-Frames: four bytes of size, little-endian, then msgpack. The texts of calls and answers follow their frame as they are,
-since packing a large one would hold the GIL. Run as a program, this file is the child.
+All these limits count CPU time, so a child may wait for the CPU for as long as it has to. Two failures are not the
+script's fault. A child that neither runs nor waits for the CPU is killed, and the caller is told to try again. If
+something else kills a child, such as a kernel that is short of memory, another child repeats the calls. While the
+parent waits, it checks whether its thread's job has ended, and then kills the child.
+
+A frame is a size of four bytes, little-endian, followed by msgpack. The texts of calls and results follow the frame
+unencoded, since packing a large one would hold the GIL.
 """
 
 from __future__ import annotations
@@ -63,7 +66,7 @@ from pynori.runtime.scheduling.script_shares import Shares
 from pynori.runtime.system.cpu_time import cpu_time_ms, is_runnable
 from pynori.runtime.time.clock import SystemClock
 
-FLUSH_MS = 5  # answers wait no longer for company
+FLUSH_MS = 5  # The longest time for which results are buffered to be sent together.
 PIPE_SIZE_BYTES = 64 * 1024
 LOST_CHILD_RETRIES = 2
 EXIT_FAILED_CALL = os.EX_SOFTWARE
@@ -74,7 +77,7 @@ STATUSES_OF_SCRIPTS = {EXIT_FAILED_CALL} | {
 
 
 class WorkOrder(msgspec.Struct, array_like=True):
-    """A frame to the child: no calls, compile only."""
+    """A frame from the parent to the child. If `calls` is empty, the child only compiles the program."""
 
     kind: str
     sources: tuple[str, ...]
@@ -136,7 +139,7 @@ class WorkerLost(Exception):
 
 
 class ScriptWorker:
-    """One child. check: raises when a wait for it has to end."""
+    """The parent's handle on one child process. `check` is called during waits, and raises to abort them."""
 
     def __init__(self, limits: ScriptLimits, check: Callable[[], None] = jobs.check) -> None:
         self._check = check
@@ -169,10 +172,10 @@ class ScriptWorker:
     def order(
         self, program: Program, calls: Sequence[ProgramCall], answers: list[Answer], fetch: Fetch | None = None
     ) -> Any:
-        """Append the answers of one turn.
+        """Send calls to the child, and append the results of one turn to `answers`. Return the program's description.
 
-        Raises WorkerDied, WorkerLost, Overloaded when the child stands still, and JavaScriptError when the program does
-        not compile.
+        Raises WorkerDied, WorkerLost, Overloaded if the child makes no progress, and JavaScriptError if the program
+        does not compile.
         """
         compiled = program.kind, program.sources, program.names, program.realm
         texts = [call.encoded() for call in calls]
@@ -289,9 +292,10 @@ class ScriptWorker:
 
 
 class ScriptWorkers:
-    """Children that run programs; callers are threads, which wait for their turn.
+    """A pool of child processes. Its methods block, so they are called from threads, which wait for their turn.
 
-    count_max: children of one owner, which is that of the thread's job, or else the program's realm.
+    count_max: how many children one owner may use at once. The owner is that of the calling thread's job, or else the
+    program's realm.
     """
 
     def __init__(self, limits: ScriptLimits | None = None, count_max: int = SCRIPT_WORKERS_MAX) -> None:
@@ -312,9 +316,9 @@ class ScriptWorkers:
             self._memory_limits.pop(realm, None)
 
     def define(self, program: Program) -> Any:
-        """Compile; returns what the program says of itself. Raises JavaScriptError."""
+        """Compile a program, and return its description, such as what an index maps. Raises JavaScriptError."""
         program.check()
-        with contextlib.suppress(WorkerDied, Overloaded):  # perhaps it was dying before; another one decides
+        with contextlib.suppress(WorkerDied, Overloaded):  # The child may have been dying already, so try another.
             return self._order(program, [], [])
         try:
             return self._order(program, [], [])
@@ -322,7 +326,7 @@ class ScriptWorkers:
             raise JavaScriptError("the script worker exited while compiling the script") from None
 
     def run(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
-        """The text that each call gives, or how it failed. Raises JavaScriptError when the program does not compile."""
+        """Make the calls, and return each one's output or error. Raises JavaScriptError if compiling fails."""
         program.check()
         answers: list[Answer] = []
         alone = False  # one call at a time, since a child died among several
@@ -390,7 +394,9 @@ class ScriptWorkers:
                 self._plan_retiring()
 
     def _surplus(self) -> list[ScriptWorker]:
-        """Idle children that are not kept for good: the grown ones, and those beyond one owner's number."""
+        """Return the idle children to end: those that have grown large, and those beyond the
+        `count_max` most recent.
+        """
         return [each for place, each in enumerate(reversed(self._idle)) if each.is_grown or place >= self._count_max]
 
     def _plan_retiring(self) -> None:
@@ -447,7 +453,7 @@ def write_all(target: IO[bytes], frame: bytes, *texts: bytes) -> None:
 
 
 def write_answers(target: IO[bytes], said: Answers) -> None:
-    """Write answers, which give up their texts."""
+    """Write a frame of results, followed by their texts. This empties the `text` of each answer."""
     texts = [answer.text or b"" for answer in said.answers]
     said.sizes = [len(text) for text in texts]
     for answer in said.answers:
