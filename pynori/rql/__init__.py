@@ -1,4 +1,4 @@
-"""RQL, the query language: text in, a tree of frozen values out. What it reads is written in GRAMMAR.md."""
+"""RQL, the query language. `parse` turns a query's text into an immutable syntax tree. GRAMMAR.md has the grammar."""
 
 from pynori.rql.format import format_expression, format_query
 from pynori.rql.parser import parse

@@ -1,12 +1,12 @@
-"""The syntax tree of RQL: one immutable class for every clause and every expression.
+"""The syntax tree of RQL: one immutable class for each kind of clause and expression.
 
-The parser builds these and nothing else; planning, execution and formatting read them. Two trees are equal when they
-say the same, wherever it stood: `position` (index of the node's first character in the query's text) takes no part in
-comparison. Names of built-in functions are spelt as in functions.py however the text spelt them, so `call.name` can be
-compared directly; names that a query declares itself keep their spelling.
+The parser builds these nodes, and planning, execution and formatting read them. A node's `position` is the index in the
+query's text at which it was found. It is ignored when nodes are compared, so equal expressions are equal wherever they
+occur. The names of built-in functions are normalized to their spelling in functions.py, so `call.name` can be compared
+directly. Names that a query declares keep their spelling.
 
-Invariants: a tuple of operands of And and Or holds at least two; a Path has at least one part; only Literal, Parameter
-and Call without operands are values.
+Invariants: And and Or have at least two operands. A Path has at least one part. Only a Literal, a Parameter or a Call
+without operands is a value.
 """
 
 from __future__ import annotations
@@ -23,10 +23,10 @@ from typing import Final, TypeAlias, TypeGuard
 class Path:
     """A field: `name`, `address.city`, `lines[].product`, `Values[0]`, `'quoted name'`.
 
-    parts: the names between the dots; an array is entered by a part that ends in `[]` or `[n]`.
-    quoted: the whole path was one quoted text. (Where a value may stand too, as in `select` and in arguments, a quoted
-    text is a Literal; `as_path` reads it as a field.)
-    written: the names as the query has them, where one in quotes may have dots; empty when they are the parts.
+    parts: the names between the dots. A part that ends in `[]` or `[n]` enters an array.
+    quoted: the whole path was a single quoted string. Where a value is allowed too, as in `select` and in arguments, a
+    quoted string is parsed as a Literal, and `as_path` converts it to a Path.
+    written: the names as the query wrote them, where a quoted name may contain dots. It is empty if equal to `parts`.
     """
 
     parts: tuple[str, ...]
@@ -48,7 +48,8 @@ class Path:
     def auto_name(self) -> str:
         """The name of this path's field in an automatic index.
 
-        In quotes, a property with a dot in its name is preferred to a nested one.
+        It is put in quotes if the query quoted a name with a dot. The index then prefers a property whose name has that
+        dot to a nested one.
         """
         return self.text if self.names == self.parts or self.parts[0] == "@metadata" else f"'{self.text}'"
 
@@ -114,7 +115,7 @@ class Between:
 
 @dataclass(frozen=True, slots=True)
 class In:
-    """`value in (a, b, $list)`: equal to one of them; `all in`: the field's values hold each of them.
+    """`value in (a, b, $list)`: the field equals one of the options. With `every` (`all in`), it has all of them.
 
     A parameter that is an array stands for its elements.
     """
@@ -209,7 +210,7 @@ Expression: TypeAlias = (
 
 @dataclass(frozen=True, slots=True)
 class Script:
-    """JavaScript kept as text, braces included; nothing but its extent was looked at."""
+    """A block of JavaScript, kept as text with its braces. The parser has only determined where it ends."""
 
     text: str
     position: int = field(default=0, compare=False)
@@ -312,7 +313,7 @@ class Load:
 
     @property
     def written_id(self) -> str | None:
-        """The id in `load 'users/1' as u`, which counts where the document has no field of this name."""
+        """The literal id in `load 'users/1' as u`, or None. It is used if the document has no field of that name."""
         path = self.path
         return path.text if isinstance(path, Path) and path.quoted and "/" in path.text else None
 

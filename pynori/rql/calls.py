@@ -1,7 +1,7 @@
-"""Checks that each call of a query stands where its function may stand, with as many arguments as it takes.
+"""Checks that each function in a query is called in a position where it is allowed, with the right argument count.
 
-The parser reads calls of any name. This check runs once for each query, before it is planned. Whoever answers a
-function checks what its arguments say.
+The parser accepts calls of any name. This check runs once for each query, before it is planned, and uses the table in
+functions.py. The values of the arguments are checked later, by the code that implements each function.
 """
 
 from __future__ import annotations
@@ -9,7 +9,8 @@ from __future__ import annotations
 from pynori.rql.ast import And, Between, Call, Comparison, Expression, In, Not, Or, Query, declared_functions
 from pynori.rql.functions import FUNCTIONS, Argument, Role, is_a, misused, refused
 
-# The role of a call that stands as an argument. What is not here is read by whoever answers the function.
+# For each kind of argument, the role that a call must have to be passed there. Arguments of other kinds are checked by
+# the function's implementation.
 _ROLES = {
     Argument.VALUE: Role.VALUE,
     Argument.FIELD: Role.FIELD,
@@ -48,7 +49,7 @@ def check_calls(query: Query) -> None:
 
 
 def _check_condition(node: Expression, declared: frozenset[str] = frozenset()) -> None:
-    """declared: functions of the query that may stand anywhere in this condition."""
+    """Check the calls in a condition. `declared` are the query's own functions, which are allowed anywhere in it."""
     if isinstance(node, And | Or):
         for operand in node.operands:
             _check_condition(operand, declared)

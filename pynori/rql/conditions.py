@@ -1,4 +1,9 @@
-"""Reads conditions, values, paths and calls: the rules of GRAMMAR.md below its clauses, one method each."""
+"""Parses the expressions of RQL: conditions, values, paths and calls.
+
+This is a recursive descent parser, with one method for each rule of GRAMMAR.md below the level of clauses. From the
+lowest precedence to the highest, they are `condition` (or), `conjunction` (and), `negation`, `comparison` and
+`operand`. A method's docstring usually shows the syntax that it parses. `parser.py` adds the clauses.
+"""
 
 from __future__ import annotations
 
@@ -45,10 +50,11 @@ class ConditionParser(TokenReader):
         self.declared: set[str] = set()
         self.called_names: set[str] = set()
         self.when_tests: list[Expression] = []
-        self.is_in_test = False  # of a `when()`, where values stand in the place of fields
+        # True within the first argument of `when()`, where values may take the place of fields.
+        self.is_in_test = False
 
     def boolean(self, node: Expression) -> Expression:
-        """The node, if it can be true or false."""
+        """Return the node if it can be used as a condition, and raise InvalidQuery otherwise."""
         if isinstance(node, Comparison | And | Or | Not | Call | In | Between):
             return node
         if isinstance(node, Literal) and isinstance(node.value, bool):
@@ -244,7 +250,7 @@ class ConditionParser(TokenReader):
         return Path(parts, False, start, () if written == parts else written)
 
     def _reads_as_name(self) -> bool:
-        """Whether the keyword here is a name. What follows it decides."""
+        """Return whether the keyword at the current position is used as a field's name, judging by the next token."""
         if self.index + 1 == len(self.tokens):
             return False
         kind, token_text, _ = self.tokens[self.index + 1]
@@ -286,7 +292,7 @@ class ConditionParser(TokenReader):
             if arguments:
                 self.expect(",")
                 if self.at(")"):
-                    break  # one builder writes a comma behind the last argument
+                    break  # One of the clients' query builders writes a trailing comma.
             arguments.append(self.argument())
         self.index += 1
         self.depth -= 1
@@ -308,7 +314,9 @@ class ConditionParser(TokenReader):
         return test
 
     def argument(self) -> Expression:
-        """A condition, an operand, either with a name; or the words `and`, `or` alone (how `search` joins terms)."""
+        """Parse an argument: a condition or an operand with an optional alias, or the bare `and` or
+        `or` of `search`.
+        """
         kind, token_text, start = self.tokens[self.index]
         if kind == NAME and token_text.lower() in ("and", "or") and self.next_is(",", ")"):
             self.index += 1
@@ -318,7 +326,10 @@ class ConditionParser(TokenReader):
         return expression if alias is None else Named(expression, alias, start)
 
     def _unquoted_call(self, node: Expression) -> Expression:
-        """The call that `'spatial.point(a, b)'` means. One query builder writes it in quotes."""
+        """Parse a string such as `'spatial.point(a, b)'` as a call, since one client's query builder quotes it.
+
+        Any other node is returned unchanged.
+        """
         if not isinstance(node, Literal) or not isinstance(node.value, str):
             return node
         if not node.value.lower().startswith(_PLACES):

@@ -1,10 +1,10 @@
-"""The table of RQL's functions: where each may be called, which arguments it takes, and what it needs of an index.
+"""The table of RQL's built-in functions: where each may be called, and which arguments it takes.
 
-Whoever reads calls asks this table: the parser for the spelling, calls.py for the place of a call, the planner for what
-an index must hold, errors for the name that was meant. Whoever answers a role (`Role` names the files) finds its work
-by the function's name. So a new function is a row here and its implementation there.
+The parser uses this table to normalize the spelling of names, calls.py to check the position of each call, and the
+planner to learn what an index must hold. Error messages use it to suggest a similar name. To add a function, add a row
+here, and implement it in the files that the comment on its `Role` names.
 
-A function that a query declares hides the one of the language that has the same spelling.
+A function that a query declares hides a built-in one with the same spelling.
 """
 
 from __future__ import annotations
@@ -44,18 +44,18 @@ class Role(Enum):
 
 
 class Argument(Enum):
-    """What an argument is. An index made for the query must hold the fields among them, each in its way."""
+    """The kind of a function's argument. For a field, the kind tells how an automatic index has to index it."""
 
     VALUE = auto()
     CONDITION = auto()
-    EXACT = auto()  # a condition in which the case of letters matters
+    EXACT = auto()  # a condition that is case-sensitive
     SOURCE = auto()  # what moreLikeThis() compares with: a condition or a document
     FIELD = auto()
-    WORDS = auto()  # a field that is cut into words
-    WHOLE_OR_WORDS = auto()  # a field that is kept in both ways
+    WORDS = auto()  # a field that is tokenized for full-text search
+    WHOLE_OR_WORDS = auto()  # a field that is indexed both whole and tokenized
     HIGHLIGHTED = auto()  # a field of words, with what highlighting needs
     SUGGESTED = auto()  # a field with what suggestions need
-    PLACE = auto()  # a field with places, or the paths that one is made of
+    PLACE = auto()  # a geospatial field, or the paths from which one is made
     DISTANT = auto()  # as PLACE, for order by distance; a field without locations leaves the order as it is
     SHAPE = auto()
     VECTORS = auto()  # a field with vectors, or with texts that become vectors
@@ -198,7 +198,7 @@ def is_a(call: Call, role: Role) -> bool:
 
 
 def refused(name: str, role: Role, declared: Iterable[str] = ()) -> InvalidQuery:
-    """The error for a call in a wrong place. It names the function that was perhaps meant."""
+    """Return the error for a call in a position where it is not allowed, with a suggestion of a similar name."""
     if role is Role.SELECT and name in names_of(Role.GROUP_FIELD):
         advice = " The number of matches is TotalResults (count() in Python)." if name == "count" else ""
         return InvalidQuery(f"{name}() in select needs a group by clause.{advice}")

@@ -1,9 +1,14 @@
-"""Turns the conditions of a query into expression trees, which run natively over documents.
+"""Lowers (translates) the conditions of a query to trees of `pynori.expr`, which run natively on documents.
 
-An array fulfils a condition when one of its items does. Texts compare with their letter case, as in RavenDB's filters;
-ids, `startsWith()` and `endsWith()` do so only within `exact()`. Values of different kinds are neither equal nor
-ordered. A missing value is unequal to everything, but a property of null or of a missing value equals null. Parameters
-stay parameters (`tree.PARAMETERS`), so that the program of a text can be kept.
+This evaluates conditions without an index, as in a `filter` clause. The rules are:
+
+- An array satisfies a condition if one of its items does.
+- Strings are compared case-sensitively, as in RavenDB's filters. Ids, `startsWith()` and `endsWith()` are
+  case-sensitive only within `exact()`.
+- Values of different types are neither equal nor ordered.
+- A missing value is unequal to everything. However, a property of null or of a missing value equals null.
+
+Parameters are not substituted but read at run time (`tree.PARAMETERS`), so a query's compiled program can be cached.
 """
 
 from __future__ import annotations
@@ -44,11 +49,13 @@ Constant = None | bool | int | float | str
 
 
 class Lowering:
-    """Lowers the conditions of one query, whose calls were checked (calls.py).
+    """Lowers the conditions of one query, whose calls have already been checked by calls.py.
 
-    alias: of the source. loads: in their order; a later one may start from an earlier one. constant: gives the value of
-    a call such as now(), which the program then holds; None: such calls are refused. is_grouped: the documents are
-    groups, whose properties are named by whole paths.
+    alias: the alias of the query's source.
+    loads: the `load` clauses in their order. A later one may start from an earlier one.
+    constant: evaluates a call such as now(), whose value is then built into the program. If None, such calls are
+    refused.
+    is_grouped: the documents are groups, whose property names are whole dotted paths.
     """
 
     def __init__(
@@ -64,7 +71,7 @@ class Lowering:
             self._loads[load.alias] = self._loaded(load)
 
     def condition(self, node: Expression, exact: bool = False) -> Node:
-        """A tree that is true where the condition holds. Raises InvalidQuery for what no document alone can tell."""
+        """Return a tree that is true if the condition holds. Raises InvalidQuery if the condition needs an index."""
         self._depth += 1
         if self._depth > RQL_DEPTH_MAX:
             raise InvalidQuery(f"conditions can be nested at most {RQL_DEPTH_MAX} levels deep (RQL_DEPTH_MAX)")
@@ -168,7 +175,10 @@ class Lowering:
         return tree.Conditional(tree.Call("exists", (whole,)), whole, self._stored_or_computed(path))
 
     def _nested_or_dotted(self, path: Path) -> Node:
-        """As in an automatic index, a name with dots counts where it is quoted, or nothing is nested under it."""
+        """Return the value of `a.b`, which may be a nested property or a single property whose name has a dot.
+
+        As in an automatic index, the dotted name wins if the query quotes it, or if the nested property does not exist.
+        """
         found = self._stored_or_computed(path)
         for dotted in self._dotted(path):
             wins: Node = tree.Call("exists", (dotted,))
@@ -178,7 +188,10 @@ class Lowering:
         return found
 
     def _dotted(self, path: Path) -> list[Node]:
-        """The path read with dots in its names: those in quotes, or else the names at its end as one."""
+        """Return the other readings of a path, in which a property's name contains dots.
+
+        If the query quotes such a name, that is the only reading. Otherwise the last parts are joined into one name.
+        """
         if path.names != path.parts and not path.quoted:
             return [self._at(Path(path.names))]
         first = int(path.parts[0] == self._alias or path.parts[0] in self._loads)
@@ -188,13 +201,14 @@ class Lowering:
         return [self._at(Path((*path.parts[:at], ".".join(path.parts[at:])))) for at in starts[:DOTTED_DEPTH_MAX]]
 
     def _stored_or_computed(self, path: Path) -> Node:
+        """Return the value at a path whose last part may be a computed property such as `Length` (see members.py)."""
         name = computed_name(path.parts[-1])
         if name is None or len(path.without(self._alias).parts) < 2 or (name == LENGTH and "[]" in path.text):
             return self._at(path)
         return self._computed(self._at(Path(path.parts[:-1])), path.parts[-1], name)
 
     def _computed(self, holder: Node, part: str, name: str) -> Node:
-        """What is stored under the last part of `tags.length` or `at.Year`, else the property of this name."""
+        """Return the value of `tags.length` or `at.Year`: the stored property `part` if it exists, or else computed."""
         computed: Node = tree.Member(holder, name)
         if name != LENGTH:
             each = tree.Member(tree.Variable("item"), name)
@@ -207,7 +221,7 @@ class Lowering:
         return tree.Conditional(tree.Call("exists", (stored,)), stored, computed)
 
     def _at(self, path: Path) -> Node:
-        """What stands at a path of the document, or of one that was loaded."""
+        """Return the value at a path of the document, or of a loaded document if the path begins with its alias."""
         loaded = self._loads.get(path.parts[0])
         if loaded is not None:
             return self._members(loaded, path.parts[1:])

@@ -1,6 +1,7 @@
-"""Names in a path that C# gives to a value, as LINQ writes them: `Tags.Count`, `At.Year`, `Took.TotalHours`.
+"""Evaluates the C# properties that LINQ puts into paths, such as `Tags.Count`, `At.Year` and `Took.TotalHours`.
 
-The evaluator of expressions computes them, so they mean the same as in an index.
+They are not stored in the document, but computed from the value before the dot. The expression evaluator does that, so
+they mean the same in a query as in an index.
 """
 
 from __future__ import annotations
@@ -19,12 +20,12 @@ _NAMES: Final = {
 
 
 def computed_name(part: str) -> str | None:
-    """The property that a part of a path may mean; None when it can only name what is stored."""
+    """Return the computed property that a part of a path may stand for, or None if it can only be a stored one."""
     return _NAMES.get(part)
 
 
 def computed_value(json: bytes, name: str) -> Any:
-    """A property, as `computed_name` calls it, of the value with this JSON; None when the value has none."""
+    """Compute a property of a JSON value, or return None if it has none. `name` is a result of `computed_name`."""
     return _program(name).value(Document.from_json(b'{"value":%b}' % json))
 
 

@@ -1,8 +1,9 @@
-"""Decides which clauses of `when(test, clause)` a query keeps, before it is planned.
+"""Resolves the calls of `when(test, clause)` in a query, before it is planned.
 
-A test compares parameters and literals. A clause whose test fails is left out, together with the `not` or the call
-around it. It is thus neither true nor false: `a and` it is `a`, and so is `a or` it. A `where` with nothing left is no
-condition at all.
+A test compares only parameters and literals, so it can be evaluated in advance. If it holds, the call is replaced by
+its clause. Otherwise the clause is removed, together with a `not` or a call around it. A removed clause is thus neither
+true nor false: both `a and when(...)` and `a or when(...)` become `a`. If nothing is left of a `where`, the query has
+no condition.
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""Parses queries: recursive descent with bounded depth, one method for each clause of GRAMMAR.md.
+"""Parses the clauses of a query by recursive descent, with one method for each clause of GRAMMAR.md.
 
-A keyword is one only where a keyword may stand. Where a name is expected, `order` or `count` is a name, unless what
-follows shows that something is missing. The clauses behind `from` come in any order, each once. Every text gives a
-Query, or InvalidQuery with the place, what was found there, and what was expected.
+Keywords are not reserved. Where a name is expected, `order` or `count` is taken as a name, unless the following token
+shows that something is missing. The clauses after `from` may come in any order, each at most once. Every text gives
+either a Query, or InvalidQuery with the position, what was found there, and what was expected.
 
-Queries repeat with other parameters, so `parse` keeps the trees of short texts.
+Applications repeat the same query with other parameters, so `parse` caches the trees of short texts.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ def parse(text: str) -> Query:
 
 
 def parse_text(text: str) -> Query:
-    """The tree of a query, parsed anew."""
+    """Parse a query without using the cache."""
     return parse_with_clause_starts(text)[0]
 
 
@@ -174,7 +174,7 @@ class Parser(ExpressionParser):
         parameters = self._declared_parameters()
         if not self.at("{"):
             raise self.failed("'{'")
-        # One builder writes `timeseries` where it means `function`: the body decides.
+        # One client's query builder writes `timeseries` where it means `function`, so the body decides.
         if kind == "function" or not tokens.begins_with_word(self.text, self.position() + 1, "from"):
             return FunctionDeclaration(name, parameters, self.script().text, start)
         self.open_block()
@@ -270,7 +270,11 @@ class Parser(ExpressionParser):
         self.clauses["group"] = tuple(keys)
 
     def _group_key(self) -> Path | Call:
-        """LINQ writes `group by 1` for one group of everything. It names a field, which documents lack."""
+        """Parse a key of `group by`.
+
+        LINQ writes `group by 1` for a single group of everything. That is read as a field named "1", which documents
+        lack, so all of them have the same key.
+        """
         kind, token_text, start = self.tokens[self.index]
         if kind != NUMBER or not token_text.isdecimal():
             return self.field_or_call()

@@ -1,6 +1,6 @@
-"""Reads a text of RQL token by token: what stands here, what is expected, how deep it is nested.
+"""The base class of RQL's parsers: a cursor over the tokens, with helpers to test, consume and expect them.
 
-The parsers derive from it. An error says the place, what was found there, and what was expected.
+It also bounds the depth of nesting, and builds errors that give the position, what was found, and what was expected.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from pynori.rql.tokens import END, NAME, PUNCTUATION, STRING
 CLAUSES: Final = frozenset(
     ("where", "group", "order", "load", "filter", "filter_limit", "select", "update", "include", "limit", "offset")
 )
-# Words that end an expression where no alias or name is awaited.
+# These words end an expression, unless an alias or a name is expected.
 RESERVED: Final = CLAUSES | frozenset(
     ("from", "as", "and", "or", "in", "all", "between", "not", "by", "asc", "ascending", "desc", "descending", "nulls")
 )
@@ -94,7 +94,7 @@ class TokenReader:
             raise self.failed(f"at most {RQL_DEPTH_MAX} levels of nesting (RQL_DEPTH_MAX)")
 
     def script(self) -> Script:
-        """`{ JavaScript }` as text; goes on with the tokens behind it."""
+        """Consume a block of JavaScript in braces and return it as text. Tokenizing then resumes after the block."""
         if not self.at("{"):
             raise self.failed("'{'")
         start = self.position()

@@ -1,10 +1,10 @@
-"""Cuts a text into tokens with one regular expression, and finds where JavaScript between them ends.
+"""Splits a query into tokens with one regular expression, and finds where embedded JavaScript ends.
 
-A token is (kind, text, position). A dotted path is one token, so that the parser sees few of them. Blanks and comments
-between tokens are skipped. Reading stops behind each `{`, since JavaScript may follow. Then the parser asks for
-`script_end`, or goes on with `tokenize` from there.
+A token is a tuple (kind, text, position). A dotted path is a single token. Whitespace and comments are skipped.
 
-Invariants: positions ascend; every list ends with END or with `{`; each pattern is possessive, so the time is linear.
+`tokenize` stops after each `{`, because JavaScript may follow, and only the parser knows whether it does. The parser
+then either skips the script with `script_end`, or calls `tokenize` again from there. So every list of tokens ends with
+END or with `{`. The patterns use possessive quantifiers, which keeps the time linear.
 """
 
 from __future__ import annotations
