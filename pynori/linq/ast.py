@@ -1,6 +1,6 @@
-"""What a C# definition says, before names are looked up: expressions and the clauses of a query.
+"""The syntax tree of a C# index definition, before any names are resolved.
 
-`offset` is the place of the node in the definition's text, `position` the same as line and column for programs.
+It has expressions, the clauses of LINQ queries, and the statements of helper methods. Every node has a `Place`.
 """
 
 from __future__ import annotations
@@ -12,7 +12,11 @@ from typing import TypeAlias
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where a node begins."""
+    """Where a node begins in the source.
+
+    `offset` is an index into the text, for compilation errors. `position` is the line and column packed into one
+    number, which compiled programs keep for errors at run time.
+    """
 
     offset: int
     position: int
@@ -73,7 +77,11 @@ class Named:
 
 @dataclass(frozen=True, slots=True)
 class Lambda:
-    """`x => body`. variables: members of the first parameter that the body names as variables, as in a query."""
+    """`x => body`.
+
+    `variables` is set for lambdas that are generated from a query. It lists the members of the first parameter that the
+    body uses as if they were variables (see clauses.py).
+    """
 
     parameters: tuple[str, ...]
     body: Expression
@@ -274,7 +282,7 @@ class Declaration:
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """`target operator= value`; `++` adds 1. gives_old: the operator follows the target."""
+    """`target operator= value`. `++` is represented as `+= 1`, and `gives_old` is true for the postfix form."""
 
     target: Expression
     operator: str
@@ -303,7 +311,7 @@ class If:
 
 @dataclass(frozen=True, slots=True)
 class Switch:
-    """The statement, the expression, or `is`: conditions over the subject, and what each leads to."""
+    """A switch statement, a switch expression, or an `is` test. Each case is a condition and its result."""
 
     subject: Expression
     cases: tuple[tuple[Expression, Expression], ...]
@@ -337,7 +345,7 @@ class ForEach:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """kind: `return`, `break`, `continue`, `yield`, or `throw` with its message."""
+    """A jump. `kind` is `return`, `break`, `continue`, `yield`, or `throw`, whose value is the message."""
 
     kind: str
     value: Expression | None

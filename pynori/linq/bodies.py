@@ -1,8 +1,13 @@
-"""Lowers the statements of helper methods into the routines of `pynori.expr`.
+"""Lowers the statements of helper methods to routines of `pynori.expr`.
 
-All variables of a method, and the temporary ones, belong to its routine. An environment is a dictionary for each block.
-Beside the variables it has, under names that C# cannot spell, the labels that `break`, `continue` and `return` jump to.
-Values keep no type, so they are converted wherever C# would: when they are assigned, passed and returned.
+A *routine* is a function of the expression engine. All variables of a method, including temporary ones, are declared on
+its routine. Control flow becomes Label and Jump nodes.
+
+Each block has an *environment*, a dictionary from C# names to their values. It also holds the labels to which `break`,
+`continue` and `return` jump, under names such as `$break` that C# cannot spell.
+
+Values carry no static type at run time. So a conversion is inserted wherever C# would convert implicitly: when a value
+is assigned, passed or returned.
 """
 
 from __future__ import annotations
@@ -30,7 +35,11 @@ _WRAPPING: Final = {
 
 @dataclass(slots=True)
 class Frame:
-    """The method that is being lowered. assigned: the names that get another value in it."""
+    """The state of the method that is being lowered.
+
+    assigned: the names that the method assigns to after their declaration.
+    yields: the list that collects the values of `yield return`, if the method has any.
+    """
 
     routine: tree.Routine
     class_: str
@@ -39,12 +48,13 @@ class Frame:
 
 
 class BodyLowering(ValueLowering):
-    """The statements of one definition's helper methods."""
+    """Adds statements to the lowering. `_LOWER` in values.py maps each kind of statement to its method here."""
 
     frame: Frame | None = None
-    types: dict[str, str]  # of the variables of routines, as spelt
+    types: dict[str, str]  # The declared type of each variable of a routine, as the source spells it.
 
     def local(self, name: str, type_: str = "") -> Variable:
+        """Declare a variable with a unique name in the current routine, and return it."""
         assert self.frame is not None, "only a helper method has statements"
         made = self.fresh(name)
         self.frame.routine.variables.append(made)
@@ -58,12 +68,12 @@ class BodyLowering(ValueLowering):
         return Block((*(Assign(name, value) for name, value in computed.items()), self.force(body)), place.position)
 
     def type_of_value(self, node: ast.Expression, environment: Environment) -> str:
-        """The declared type, where that is plain to see; else ""."""
+        """Return the declared type of an expression that is simply a variable, or "" for anything else."""
         found = environment.get(node.name) if isinstance(node, ast.Name) else None
         return self.types.get(found.name, "") if isinstance(found, Variable) else ""
 
     def converted(self, value: Expression, type_: str) -> Expression:
-        """The value as one of a declared type."""
+        """Return the value with the implicit conversion to a declared type, if one is needed."""
         name = plain_type(type_)
         kind = functions.CASTS.get(name.removesuffix("?"))
         if kind in (None, "string", "weekday") or (kind == "bool" and isinstance(value, tree.Compare | Literal)):
@@ -85,13 +95,13 @@ class BodyLowering(ValueLowering):
         return made
 
     def labelled(self, environment: Environment, *kinds: str) -> tuple[dict[str, Value], list[str]]:
-        """An inner environment with new labels for these kinds of jumps, and the labels."""
+        """Return a nested environment that has a new label for each of these kinds of jump, and those labels."""
         labels = [self.fresh(f"${kind}") for kind in kinds]
         options = {f"${kind}": Option("a label", label) for kind, label in zip(kinds, labels, strict=True)}
         return {**environment, **options}, labels
 
     def returning(self, body: ast.Expression, type_: str, environment: Environment) -> Expression:
-        """The value of a body, which is a block or an expression."""
+        """Lower the body of a method or lambda, a block or an expression, to an expression for its return value."""
         inner, (label,) = self.labelled(environment, "return")
         inner["$returns"] = Option("a type", type_)
         if isinstance(body, ast.Block):
@@ -139,7 +149,10 @@ class BodyLowering(ValueLowering):
         return Block((first, Label(labels[0], made) if labels else made), node.place.position)
 
     def section(self, node: ast.Expression, environment: Environment) -> Expression:
-        """The sections of a switch share their variables."""
+        """Lower one section of a switch.
+
+        It gets no environment of its own, since all sections share their variables.
+        """
         if isinstance(node, ast.Block):
             return Block(tuple(self.value(each, environment) for each in node.statements))
         return self.value(node, environment)
@@ -208,7 +221,11 @@ class BodyLowering(ValueLowering):
     def assigned(
         self, node: ast.Assignment, old: Expression, type_: str, environment: Environment
     ) -> tuple[Sequence[Expression], Expression, Sequence[Expression]]:
-        """What comes before an assignment, the new value, and the result if that is another one."""
+        """Lower the right side of an assignment, where `old` reads the target.
+
+        Return the statements to run first, the new value, and the expression's result if that is not the new value. The
+        first and the last are empty except for a postfix `++` or `--`.
+        """
         kept = [self.local("old")] if node.gives_old else []
         value = node.value
         if node.operator:
@@ -222,7 +239,10 @@ class BodyLowering(ValueLowering):
     def tried(
         self, value: Expression, holds: Expression | None, out: ast.Out, type_: str, within: Environment
     ) -> Value:
-        """A Try method, which assigns a value or the default. holds: its result; None: that there is a value."""
+        """Lower a method such as TryParse, which assigns `value` to its `out` argument, or the default if it is null.
+
+        `holds` is the method's result. If it is None, the result is whether `value` is not null.
+        """
         found = self.local("found")
         if out.type or out.name == "_":
             variable = self.declare(out.name, type_ if out.type in ("", "var") else out.type, within)
@@ -234,7 +254,7 @@ class BodyLowering(ValueLowering):
 
 
 def _wrapped(value: Expression, type_: str) -> Expression:
-    """An integer cut to the bits of its type, as hash functions expect it."""
+    """Make an integer wrap around at the width of its type, as hash functions written in C# expect."""
     if type_ not in _WRAPPING:
         return value
     bits, is_signed = _WRAPPING[type_]
@@ -243,7 +263,7 @@ def _wrapped(value: Expression, type_: str) -> Expression:
 
 
 def _inferred(value: ast.Expression | None) -> str:
-    """The type of `var`, where the first value shows it."""
+    """Return the type of a `var` if its initial value makes that obvious, or else ""."""
     match value:
         case ast.Constant(int(number)) if not isinstance(number, bool):
             return "int" if abs(number) < 1 << 31 else "long"

@@ -1,6 +1,10 @@
-"""Lowers calls whose arguments are lowered already: methods of values, static methods, the functions of indexes.
+"""Lowers calls: methods of values, static methods, and index functions such as LoadDocument.
 
-A method of `library.py` that fits the arguments comes first. Then come the tables of `functions.py`.
+The arguments have been lowered already. A call is first looked up in `library.py`, whose methods are written in C# and
+are expanded inline. Otherwise the tables of `functions.py` map it to a function of the engine.
+
+Definitions have no static types, and a Uri or a TimeZoneInfo is just a string at run time. So if a definition can
+create instances of such a class anywhere, the code that uses their members tests the value at run time.
 """
 
 from __future__ import annotations
@@ -24,7 +28,7 @@ from pynori.linq.parser import parse_at
 from pynori.linq.scope import Closure, Environment, Known, Option, Scope, Value
 from pynori.vectors.values import CREATED
 
-COUNT_FIELD: Final = "@count"  # of a partial result: how many mapped rows it stands for
+COUNT_FIELD: Final = "@count"  # The field of a partial reduce result that says how many mapped rows it stands for.
 NATIVE: Final = Option("Native", "")  # the class of the engine's functions, which only the library can name
 ENGLISH: Final = Option("the culture en-US", "en-US")
 FIELD_OPTIONS: Final = frozenset(("Storage", "Indexing", "TermVector"))  # members of CreateFieldOptions
@@ -46,24 +50,30 @@ FIELD_FLAGS: Final = library.Method(
 
 
 class CallLowering(Scope):
-    """The calls of one definition: what was loaded, and of a reduce in parts its group and how it counts."""
+    """Adds calls to the lowering.
+
+    loaded: the collections that LoadDocument names.
+    group: in a reduce that runs in parts (see reduces.py), the variable of the group.
+    count: the expression that counts the rows of that group, once the reduce has asked for the count.
+    """
 
     def __init__(self, text: str, property_name: str) -> None:
         super().__init__(text, property_name)
         self.loaded: dict[str, None] = {}
         self.group: Variable | None = None
         self.count: Expression | None = None
-        self.has_regex = "Regex" in text  # so any value may be one
+        self.has_regex = "Regex" in text  # If so, any value may be a Regex.
         self.later_keys: set[str] = set()  # the parameters of ThenBy
-        self.instance_classes: set[str] = set()  # those of MAKES_INSTANCE, so any value may be of them
-        self.made_classes: set[str] = set()  # those of which the code that was lowered does make instances
+        # The classes of MAKES_INSTANCE that the texts mention. Any value may be an instance of them.
+        self.instance_classes: set[str] = set()
+        self.made_classes: set[str] = set()  # The classes that the lowered code really instantiates.
         self.note_instances(text)
 
     def note_instances(self, text: str) -> None:
         self.instance_classes |= {match[1] or match[2] for match in MAKES_INSTANCE.finditer(text)}
 
     def property_of(self, target: Value, name: str, place: Place) -> Value:
-        """A member of a value. If that may be a Uri or a time zone, which are strings, it decides at run time."""
+        """Lower `target.name`. If the target may be a Uri or a time zone, which are strings, test that at run time."""
         may_be_hosted = any(name in host.STRING_MEMBERS.get(class_, ()) for class_ in self.instance_classes)
         if not may_be_hosted or isinstance(target, Known) or is_document_path(target):
             return self.member(target, name, place)
@@ -76,6 +86,7 @@ class CallLowering(Scope):
     # ---- the library
 
     def from_library(self, name: str, arguments: Sequence[Value], place: Place) -> Value | None:
+        """Expand the method of `library.py` that has this name and these kinds of arguments, or return None."""
         key = (name, *map(_kind, arguments))
         method = library.METHODS.get(key) or library.INNER_METHODS.get(key)
         if method is None:
@@ -85,7 +96,7 @@ class CallLowering(Scope):
         return self.expand(method, arguments, place)
 
     def expand(self, method: library.Method, arguments: Sequence[Value], place: Place) -> Value:
-        """The body of a method. An argument that it reads several times is computed into a variable first."""
+        """Inline a library method. An argument that its body reads several times is first stored in a variable."""
         given: dict[str, Value] = {"Native": NATIVE}
         computed: dict[str, Expression] = {}
         for parameter, argument in zip(method.parameters, arguments, strict=True):
@@ -99,7 +110,10 @@ class CallLowering(Scope):
         return self.once(computed, self.lower(parse_at(method.body, place), given), place)
 
     def once(self, computed: dict[str, Expression], body: Value, place: Place) -> Value:
-        """The body, with these values in variables of their names."""
+        """Return `body` wrapped so that each value of `computed` is evaluated once, and bound to its name.
+
+        Expressions have no `let`, so this is written as `new[] { value }.Select(name => body)[0]`.
+        """
         made = body
         for name, value in computed.items():
             once = tree.Sequence("select", tree.Array((value,)), (name, "", ""), self.force(made), None, place.position)
@@ -114,7 +128,7 @@ class CallLowering(Scope):
         return tuple(map(self.force, arguments))
 
     def found(self, made: Expression | str, name: str, place: Place) -> Expression:
-        """What a table of `functions` gave, unless that is a refusal."""
+        """Return the result of a look-up in `functions`. A string means that it failed, and is raised as an error."""
         if isinstance(made, str):
             how = " with these arguments" if name in library.NAMES else ""
             self.fail(made or f"the method '{name}' is not supported{how}", place)
@@ -173,7 +187,10 @@ class CallLowering(Scope):
     # ---- regular expressions
 
     def regex(self, arguments: Sequence[Value], place: Place) -> Expression:
-        """The code for a pattern, perhaps options, and perhaps a time limit, in whose place the steps count."""
+        """Lower the arguments of a Regex to its compiled code: a pattern, and optionally options and a timeout.
+
+        The timeout is ignored, because the engine's limit on steps applies instead.
+        """
         if not arguments:
             self.fail("a Regex needs a pattern", place)
         pattern = cast("Expression", fold(self.force(arguments[0])))
@@ -188,7 +205,7 @@ class CallLowering(Scope):
             self.fail(str(error), place)
 
     def regex_method(self, name: str, arguments: Sequence[Value], place: Place) -> Value:
-        """A static method of Regex: the input, the pattern, of Replace the replacement, then options."""
+        """Lower a static method of Regex. It takes the input, the pattern, for Replace a replacement, then options."""
         if name == "Escape" and len(arguments) == 1:
             text = fold(self.force(arguments[0]))
             if isinstance(text, Literal) and isinstance(text.value, str):
@@ -207,7 +224,7 @@ class CallLowering(Scope):
         return ENGLISH
 
     def boosted(self, target: Known, factor: Expression, place: Place) -> Known:
-        """An entry whose fields all count `factor` times."""
+        """Return an index entry with the boost `factor` applied to each of its fields."""
         return Known(
             {name: tree.Mark("boost", self.force(value), factor, place.position)
              for name, value in target.members.items()},
@@ -215,7 +232,7 @@ class CallLowering(Scope):
         )  # fmt: skip
 
     def count_of_group(self, position: int) -> Expression:
-        """The number of mapped rows in a group. A partial result says its own, a mapped row is one."""
+        """Return the number of mapped rows in the group. A partial result counts as its COUNT_FIELD, and a row as 1."""
         assert self.group is not None
         name = self.fresh("row")
         rows = tree.Coalesce(Member(Variable(name), COUNT_FIELD), Literal(1))
@@ -261,7 +278,10 @@ class CallLowering(Scope):
         return tree.Sequence(function, source, (names[0], "".join(names[1:]), ""), made, position=place.position)
 
     def then_by(self, function: str, ordered: Expression, key: Value, place: Place) -> Expression:
-        """Sorting is stable, so the items are sorted by the last key first."""
+        """Lower ThenBy by inserting its sort before the preceding ones.
+
+        Sorting is stable, so the last key goes first.
+        """
         if not (isinstance(ordered, tree.Sequence) and ordered.function.startswith("order")):
             self.fail("'ThenBy' must follow 'OrderBy' directly", place)
         inner = ordered.source
@@ -274,7 +294,7 @@ class CallLowering(Scope):
     # ---- functions of the base class of indexes
 
     def index_function(self, name: str, arguments: Sequence[Value], type_argument: str, place: Place) -> Value:
-        """Id, LoadDocument, CreateSpatialField and the like."""
+        """Lower a function of RavenDB's base class for indexes, such as Id, LoadDocument or CreateSpatialField."""
         if made := self.from_library(f"this.{name}", arguments, place):
             return made
         if name == "Recurse" and len(arguments) == 2:
@@ -311,7 +331,10 @@ class CallLowering(Scope):
         raise self.error(f"the function '{name}' is unknown or does not take {len(arguments)} arguments", place)
 
     def with_options(self, field: tree.Mark, options: Sequence[Expression], place: Place) -> tree.Mark:
-        """options: none, `stored` and `analyzed`, or one value that is `stored` or a CreateFieldOptions."""
+        """Attach the optional arguments of CreateField to a field.
+
+        There may be none, or `stored` and `analyzed`, or a single one that is `stored` or a CreateFieldOptions.
+        """
         if not options:
             return field
         given = options[0] if len(options) == 1 else self.force(self.expand(FIELD_FLAGS, options, place))
@@ -319,9 +342,10 @@ class CallLowering(Scope):
 
 
 def compare_exchange_value(key: Expression, position: int) -> Expression:
-    """The value under a key, which comes as the parameter of that name. One that has not come is asked for by a Load.
+    """Return the expression that reads the compare-exchange value of a key.
 
-    What the Load finds is nothing to it: a document may have the key as its id.
+    The value is passed to the program as a parameter named like the key. If it is absent, a Load with a special
+    collection requests it. The result of that Load is discarded, since a document may happen to have the key as its id.
     """
     null = Literal(None)
     asked = tree.Compare("==", tree.Load(key, Literal(tree.COMPARE_EXCHANGE), position), null)
@@ -331,19 +355,22 @@ def compare_exchange_value(key: Expression, position: int) -> Expression:
 
 
 def in_library(environment: Environment) -> bool:
-    """Whether these are the names that the body of a library method sees."""
+    """Return whether this is the environment of a library method's body, as opposed to the user's code."""
     return environment.get("Native") is NATIVE
 
 
 def _kind(argument: Value) -> str:
-    """As the declarations of the library name it."""
+    """Return the kind of an argument as the declarations of `library.py` spell it, or "" for an ordinary value."""
     if isinstance(argument, Closure):
         return f"Func{len(argument.node.parameters)}"
     return argument.kind if isinstance(argument, Option) else ""
 
 
 def _is_format(pattern: Literal) -> bool:
-    """Whether the engine can write a value by this format. One with places for digits is meant for numbers."""
+    """Return whether the engine supports a format string, by trying it on a number, a date and a duration.
+
+    A format with placeholders for digits is tried only on a number.
+    """
     is_numeric = re.fullmatch(r"[A-Za-z]\d+|[^dhHmMsy]*[0#][^dhHmMsy]*", str(pattern.value)[:256]) is not None
     for type_ in ("int",) if is_numeric else ("int", "DateTime", "TimeSpan"):
         with suppress(ExpressionError, ValueError):

@@ -1,8 +1,11 @@
-"""Makes stages of `pynori.expr` of the chain of methods that a map or a reduce is.
+"""Turns the chain of LINQ methods that makes up a map or a reduce into stages of `pynori.expr`.
 
-Each method adds stages and leaves the *current item*. This is an expression, or a known object. So a chain of `Select`s
-through such objects costs nothing when it runs. Members that are computed become variables, and members that pass a
-value on are that value. A method that needs all items at once, such as GroupBy, works on a list instead.
+A *stage* is one step of a pipeline that handles items one at a time: Let, Filter, Each, or the final Output. Each
+method of the chain adds stages, and yields the *current item*, which the next method's lambda receives.
+
+The current item is an expression or a known object (see scope.py). A known object is never built at run time: its
+computed members become variables. So a chain of `Select`s through anonymous objects costs nothing. A method that needs
+all items at once, such as GroupBy, cannot be a stage, and works on a list instead.
 """
 
 from __future__ import annotations
@@ -47,14 +50,16 @@ class Step:
 
 
 class ChainLowering(HelperLowering):
-    """One definition, and its stages so far."""
+    """Adds chains of methods to the lowering. Each item of `stages` builds a stage, given the one that follows it."""
 
     def __init__(self, text: str, property_name: str, assemblies: Collection[str], sources: Mapping[str, str]) -> None:
         super().__init__(text, property_name, assemblies, sources)
         self.stages: list[Callable[[Stage], Stage]] = []
 
     def chain(self, node: ast.Expression) -> tuple[ast.Expression, list[Step]]:
-        """What a definition begins with, and its methods in order."""
+        """Split a definition into the expression that it begins with, such as `docs.Orders`, and
+        its methods in order.
+        """
         steps: list[Step] = []
         while True:
             match node:
@@ -72,7 +77,7 @@ class ChainLowering(HelperLowering):
                     return node, steps[::-1]
 
     def over_list(self, items: Expression, steps: Sequence[Step]) -> Expression:
-        """The list that the methods make of a list."""
+        """Apply the methods to a whole list, and return the expression for the resulting list."""
         for step in steps:
             items = self.force(self.method(step.method, items, step.arguments, step.place))
         return items
@@ -96,7 +101,10 @@ class ChainLowering(HelperLowering):
         return self.apply(step.arguments[1], step.place, current, item) if step.arguments[1:] else item
 
     def let(self, name: str, value: Value) -> Value:
-        """The variable for a value that must be computed. A variable stays as it is."""
+        """Add a Let stage that computes a value once, and return its variable.
+
+        A known object gets one for each member.
+        """
         if isinstance(value, Known):
             self.spend(value.place)
             return Known({member: self.let(member, inner) for member, inner in value.members.items()}, value.place)
@@ -117,7 +125,10 @@ class ChainLowering(HelperLowering):
         return Variable(made, place.position)
 
     def finish(self, value: Value, place: ast.Place) -> tuple[tuple[str, ...], Stage]:
-        """The names of the fields, and all stages."""
+        """End the stages with the output of `value` as an entry.
+
+        Return the names of its fields, and the first stage.
+        """
         if not isinstance(value, Known):
             entry = self.force(self.let("entry", value))
             self.filter(tree.Compare("!=", entry, Literal(None)), place)

@@ -1,6 +1,7 @@
-"""Turns the clauses of a query into the chain of methods that they stand for, as a C# compiler does.
+"""Rewrites a LINQ query (`from ... where ... select`) as the equivalent chain of methods, as a C# compiler does.
 
-While a query has several variables, its item is an object with one member for each of them.
+A lambda receives only one item. So when a query has several variables in scope, for example after `let` or a second
+`from`, the item becomes an object with one member for each variable.
 """
 
 from __future__ import annotations
@@ -30,13 +31,16 @@ class _Chain:
         self.made = ast.Invocation(ast.Access(self.made, method, place), arguments, place)
 
     def over(self, body: ast.Expression, *more: str) -> ast.Lambda:
-        """A lambda over the item, and further parameters."""
+        """Return a lambda with this body, whose parameters are the current item and those in `more`."""
         if len(self.names) == 1:
             return ast.Lambda((*self.names, *more), body, body.place)
         return ast.Lambda(("$item", *more), body, body.place, self.names)
 
     def declare(self, name: str, place: ast.Place, value: ast.Expression | None = None) -> ast.Lambda:
-        """A lambda that adds a variable to the item: the value, or else its own second parameter."""
+        """Return a lambda that adds the variable `name` to the item.
+
+        Its value is `value`, or else a second parameter.
+        """
         members: dict[str, ast.Expression] = {each: ast.Name(each, place) for each in self.names}
         members[name] = value or ast.Name("$new", place)
         body = members[name] if len(members) == 1 else ast.NewObject(tuple(members.items()), place)

@@ -1,6 +1,6 @@
-"""The tables of what names of C# mean: methods of values, static methods, types, constants.
+"""Tables that map the names of C#, such as methods, types and constants, to their meaning in `pynori.expr`.
 
-`library.py` has the methods that are made of these.
+The methods here correspond directly to a function of the engine. `library.py` has those that are composed of others.
 """
 
 from __future__ import annotations
@@ -15,7 +15,8 @@ from pynori_core.expressions import UNICODE_CATEGORIES
 from pynori.expr import regex, tree
 from pynori.expr.tree import Call, Cast, Coalesce, Compare, Expression, Index, Literal, Mark
 
-# Methods that are a function of the program with the value as its first argument: name -> (function, fewest, most).
+# Methods that call a function of the engine with the value as its first argument. Each name maps to that function, and
+# to the least and the most arguments that the method takes.
 PLAIN: Final[dict[str, tuple[str, int, int]]] = {
     "ToString": ("to_string", 0, 1),
     "Substring": ("substring", 1, 2),
@@ -56,7 +57,7 @@ PLAIN: Final[dict[str, tuple[str, int, int]]] = {
     "ElementAt": ("element_at", 1, 1),
     "ElementAtOrDefault": ("element_at", 1, 1),
 }
-# Methods that change the type in C# and nothing here.
+# Methods that only change the static type in C#, and so do nothing here.
 SAME: Final = frozenset(("ToList", "ToArray", "AsEnumerable", "AsQueryable", "Cast", "OfType", "AsDocument"))
 
 # Methods with a lambda, which some may leave out: name -> (function of sequences, lambda needed).
@@ -259,7 +260,10 @@ def spread(arguments: tuple[Expression, ...]) -> tuple[Expression, ...]:
 
 
 def plain_call(name: str, target: Expression, arguments: tuple[Expression, ...], position: int) -> Expression | str:
-    """A call of a method without lambdas, or the reason why it is wrong; "" when the method is not known."""
+    """Lower a call of a method that takes no lambda.
+
+    On failure return a string instead: the reason why the call is wrong, or "" if the method is unknown.
+    """
     if name in SAME and not arguments:
         return target
     if name == "Equals" and len(arguments) == 1:

@@ -1,8 +1,10 @@
-"""Lowers the uses of AdditionalSources: calls of static methods, fields, and what expressions mean within them.
+"""Lowers the uses of *helper* code: the static methods and fields in the AdditionalSources of an index.
 
-Each member that is used becomes one routine. What the subset has built in comes first, so sources change nothing for a
-definition that does not need them. Within a helper, collections can be changed, and strings have the order of the
-invariant culture.
+Each member that a definition uses becomes one routine of `pynori.expr`. Built-in names take precedence, apart from the
+OVERRIDABLE ones in functions.py, so adding sources does not change a definition that does not need them.
+
+Code within a helper is closer to real C# than a map is: its collections can be modified, and strings are ordered by the
+invariant culture. `is_typed` tells which kind of code is being lowered.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ class HelperLowering(BodyLowering):
 
     @contextmanager
     def inside(self, member: Member) -> Iterator[dict[str, Value]]:
-        """Errors name the source of a member. Gives the names that its class has."""
+        """Switch to a member's source, so that errors refer to it, and yield an environment with its class's fields."""
         outer = self.text, self.property_name, self.origin, self.frame, self.depth
         self.text, self.property_name, self.origin = member.parser.text, "AdditionalSources", member.parser.origin
         try:
@@ -61,6 +63,7 @@ class HelperLowering(BodyLowering):
             self.text, self.property_name, self.origin, self.frame, self.depth = outer
 
     def fill(self, member: Member) -> None:
+        """Lower the body of a method, or the initial value of a field, into the member's routine."""
         routine = self.routines[member]
         with self.inside(member) as environment:
             body, assigned = member.body()
@@ -78,7 +81,11 @@ class HelperLowering(BodyLowering):
                 routine.body = Block((Assign(items.name, empty), routine.body, items))
 
     def invoke(self, member: Member, arguments: tuple[Expression, ...], place: ast.Place) -> Value:
-        """The value of a member. Methods wait until a map or reduce has called one, so that lowering stays shallow."""
+        """Return the expression that calls a method or reads a field, creating its routine on first use.
+
+        A method that another helper calls is queued in `waiting`, and lowered when the outermost call is reached again.
+        This keeps the lowering's recursion shallow.
+        """
         if member not in self.routines:
             self.routines[member] = tree.Routine(f"{member.class_}.{member.name}", is_constant=member.is_field)
             if member.is_field:
@@ -91,7 +98,7 @@ class HelperLowering(BodyLowering):
         return self.constants.get(member) or tree.Invoke(self.routines[member], arguments, place.position)
 
     def call(self, candidates: Sequence[Member], arguments: Sequence[Value], place: ast.Place) -> Value:
-        """The call of the one of these methods that takes so many arguments."""
+        """Choose the overload that takes this number of arguments, and lower the call to it."""
         name = f"{candidates[0].class_}.{candidates[0].name}"
         fitting = [each for each in candidates if each.takes(len(arguments))]
         fitting = [each for each in fitting if len(each.parameters) == len(arguments)] or fitting
@@ -112,12 +119,15 @@ class HelperLowering(BodyLowering):
         return self.invoke(member, tuple(passed), place)
 
     def flat_array(self, given: tuple[Expression, ...], place: ast.Place) -> Expression:
-        """The array of a `params` parameter, for which one array may stand."""
+        """Return the array for a `params` parameter. A single argument that is an array is passed as it is."""
         made = tree.Array(given, place.position)
         return Call("flat", (made,), position=place.position) if len(given) == 1 else made
 
     def passed(self, value: Expression, type_: str, place: ast.Place) -> Expression:
-        """An argument. In a document, a list of doubles may hold whole numbers."""
+        """Convert an argument to its parameter's type.
+
+        The items of a list of doubles or decimals are converted too, since a document may store them as integers.
+        """
         items = item_type(type_)
         is_fractional = functions.CASTS.get(items.removesuffix("?")) in ("double", "decimal")
         if self.frame is None and is_fractional and "," not in type_:
@@ -139,13 +149,16 @@ class HelperLowering(BodyLowering):
         return path[-1] if path != ["this"] and self.sources.has_class(path[-1]) else None
 
     def members(self, name: str, class_: str | None, *, are_methods: bool) -> list[Member]:
-        """Those of a name in a class. Without a class those of the own one, else of any, as after `using static`."""
+        """Return the methods or the fields with this name in a class.
+
+        If `class_` is None, prefer those of the current class, and otherwise search all, as after `using static`.
+        """
         found = [each for each in self.sources.named(name) if each.is_method == are_methods]
         own = [each for each in found if each.class_ == (class_ or (self.frame and self.frame.class_))]
         return own if own or class_ else found
 
     def member_value(self, name: str, class_: str | None, place: ast.Place) -> Value | None:
-        """A field, or a method as the lambda that calls it."""
+        """Return the value of a field, or a lambda that calls a method, or None if there is no such member."""
         if fields := self.members(name, class_, are_methods=False):
             if fields[1:]:
                 self.fail(f"several classes have a member '{name}'; name the class", place)
@@ -234,7 +247,7 @@ class HelperLowering(BodyLowering):
     def typed_method(
         self, function: ast.Access, target: Value, arguments: Sequence[Value], environment: Environment
     ) -> Value | None:
-        """A method that means more in a helper than in a map."""
+        """Lower a method whose meaning in a helper differs from that in a map. Return None for any other."""
         name, place, type_ = function.name, function.place, self.type_of_value(function.target, environment)
         values = item_type(type_)
         if name in ("Add", "TryAdd", "Insert") and arguments and values:

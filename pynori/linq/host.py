@@ -1,7 +1,10 @@
-"""The members of .NET that Python computes for the engine: time zones, normalization, URIs, versions and encodings.
+"""Implements in Python the parts of .NET that the engine lacks: time zones, normalization, URIs, versions, encodings.
 
-The library calls one as `Native.host("name", ...)`. None of them gets null. A ValueError fails the document with its
-message. Timestamps and offsets are ticks of 100 ns.
+A method of `library.py` calls one of these functions as `Native.host("name", ...)`. They are never passed null. A
+ValueError makes the document fail with its message.
+
+Timestamps and offsets are in ticks of 100 ns. In the names of functions, *clock* means the local time of a zone, as
+opposed to UTC.
 """
 
 from __future__ import annotations
@@ -79,7 +82,7 @@ def _datetime(ticks: int) -> datetime:
 
 
 def _offset_ticks(local: datetime) -> int:
-    """.NET has only offsets of whole minutes."""
+    """Return the UTC offset of a time, cut to whole minutes, since .NET has no others."""
     return int((local.utcoffset() or timedelta()) / timedelta(minutes=1)) * _MINUTE_TICKS
 
 
@@ -101,7 +104,7 @@ def offset_at_utc(id: str, ticks: int) -> int:
 
 @hosted
 def offset_at_clock(id: str, ticks: int) -> int:
-    """A time that the clocks skip or show twice counts as standard time, which has the lower offset."""
+    """Return the offset at a local time. A skipped or repeated time counts as standard time, with the lower offset."""
     return min(_offsets_at_clock(id, ticks))
 
 

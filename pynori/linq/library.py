@@ -1,9 +1,12 @@
-"""The methods of .NET and of RavenDB's indexes that are written in the subset itself.
+"""The methods of .NET and of RavenDB's indexes that are implemented in the C# subset itself.
 
-A declaration names a method of a value (its first parameter), `Class.Method`, `new Class`, or `this.Function`. A
-parameter may have a kind: `Func1` and `Func2` take a lambda with so many parameters, the others are those of
-`functions.OPTIONS`. `Native.name(...)` calls a function of the engine, and `Native.host` one of `host.py`.
-A call computes each argument once. Here null stays null in every cast and in all arithmetic.
+Each table maps a declaration to a body, which `calls.py` inlines wherever the method is called. A declaration names a
+method of a value (which is its first parameter), a `Class.Method`, a `new Class`, or a `this.Function`. A parameter may
+be preceded by a *kind*, which selects among overloads. `Func1` and `Func2` take a lambda with that many parameters, and
+the other kinds are those of `functions.OPTIONS`.
+
+In a body, `Native.name(...)` calls a function of the engine, and `Native.host` one of `host.py`. Each argument is
+evaluated once. Unlike in the user's code, null stays null in every cast and in all arithmetic.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ _STRINGS: Final = {
     "PadLeft(s, width)": "s.PadLeft(width, ' ')",
     "PadRight(s, width)": "s.PadRight(width, ' ')",
     "Remove(s, start)": "s.Substring(0, start)",
-    # These join characters: a piece that spells a date would be written as one.
+    # These two join single characters, because a substring that looks like a date would be formatted as one.
     "Remove(s, start, count)":
         "s == null ? s : string.Concat(s.Substring(0, start).Concat(s.Substring(start + count)))",
     "Insert(s, start, part)":
@@ -259,7 +262,7 @@ _EXTENSIONS: Final = {
         ("TimeSeriesNamesFor", "@timeseries"))},
     "this.LoadAttachment(doc, name)": "AttachmentsFor(doc).FirstOrDefault(a => a.Name.ToLower() == name.ToLower())",
     "GetContentAsString(a)": "a.GetContentAsString(Encoding.UTF8)",
-    # The text comes the way of a compare-exchange value, under the question of indexes/attachment_texts.py.
+    # The text is requested like a compare-exchange value, with a key that indexes/attachment_texts.py recognizes.
     "GetContentAsString(a, encoding)": r"""a == null ? a : LoadCompareExchangeValue(
         "\u0001[\"attachmentText\",\"" + a.Hash + "\"," + a.Size + ",\"" + encoding + "\"]")""",
     # A vector is all that a map can make of a stream.
@@ -282,7 +285,8 @@ _REGEX: Final = {
     "regex Result(m, by)": "Native.match_result(m, by)",
 }  # fmt: skip
 
-# Methods in helpers. Where several classes have one name, the kind of collection decides: 3 is a StringBuilder.
+# Methods in helpers. Where several classes share a method's name, the kind of the mutable collection decides at run
+# time. The kinds are numbered as in `helpers.MUTABLE`: 0 is a List, 1 a HashSet, 2 a Dictionary, 3 a StringBuilder.
 _HELPERS: Final = {
     "helper ToList(items)": "items == null ? items : Native.mutable(items, 0)",
     "helper ToArray(items)": "items == null ? items : items.Select(x => x)",
@@ -350,13 +354,13 @@ _VERSIONS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """The names of its parameters, and its C#."""
+    """A library method: the names of its parameters, and its body in C#."""
 
     parameters: tuple[str, ...]
     body: str
 
     def reads_once(self, parameter: str) -> bool:
-        """Whether the body names a parameter once, and before any lambda, so that its argument can stand there."""
+        """Return whether the body uses a parameter only once and before any lambda, so its argument can be inlined."""
         found = list(re.finditer(rf"\b{parameter}\b", self.body))
         return len(found) == 1 and "=>" not in self.body[: found[0].start()]
 

@@ -1,4 +1,7 @@
-"""Turns a C# definition into what is evaluated, and finds what a map runs over."""
+"""The entry points of the C# compiler: `parse_map` and `parse_reduce` turn a definition's text into programs.
+
+This module also lowers what is particular to a map: its source, such as `docs.Orders`, and the methods allowed on it.
+"""
 
 from __future__ import annotations
 
@@ -51,12 +54,16 @@ ROOTS: Final = {"docs": MapSource.DOCUMENTS, "counters": MapSource.COUNTERS, "ti
 
 @dataclass(frozen=True, slots=True)
 class MapDefinition:
-    """One map.
+    """One compiled map.
 
-    collection: as the definition spells it, to be compared in any case; None: all. name: of the counters or time
-    series; None: all. fields: of an entry, in order. stages: for `pynori.expr.compile`; INPUT is the document, or for
-    time series and counters an object with DocumentId, Name and the rest. program: the stages, compiled.
-    loaded_collections: those that LoadDocument names. more_collections: of WhereEntityIs, behind the first.
+    collection: as the definition spells it, to be compared case-insensitively. None means all collections.
+    name: the name of the counter or time series that is mapped. None means all.
+    fields: the names of an entry's fields, in order.
+    stages: the tree for `pynori.expr.compile`. Its INPUT is the document, or for time series and counters an object
+    with DocumentId, Name and the rest.
+    program: the compiled stages.
+    loaded_collections: the collections that LoadDocument names.
+    more_collections: those that WhereEntityIs names after the first.
     """
 
     kind: MapSource
@@ -76,10 +83,10 @@ def parse_map(
     assemblies: Collection[str] = (),
     sources: Mapping[str, str] | None = None,
 ) -> MapDefinition:
-    """Read a map. Raises CompilationError, with place and line, for what is not in the subset.
+    """Compile a map. Raises CompilationError, with the position and the line, for anything outside the subset.
 
-    assemblies: names of AdditionalAssemblies. `typeof` may name the types of their name spaces. sources: the
-    AdditionalSources by name.
+    assemblies: the names of the index's AdditionalAssemblies. `typeof` may name the types in their namespaces.
+    sources: the index's AdditionalSources, by name.
     """
     with _bounded(text, property_name):
         define = partial(_MapLowering.definition, node=parse(text, property_name))
@@ -94,7 +101,7 @@ def parse_reduce(
     sources: Mapping[str, str] | None = None,
     nested: Collection[str] = (),
 ) -> ReduceDefinition:
-    """Read a reduce. nested: the fields whose lists are not laid flat. Raises: CompilationError."""
+    """Compile a reduce. `nested` names the fields whose nested lists are not flattened. Raises: CompilationError."""
     with _bounded(text, property_name):
         define = partial(ReduceLowering.definition, node=parse(text, property_name), nested=nested)
         return _lower(partial(ReduceLowering, text, property_name, assemblies, sources or {}), define)
@@ -121,7 +128,10 @@ def is_linq(text: str) -> bool:
 
 @contextmanager
 def _bounded(text: str, property_name: str) -> Iterator[None]:
-    """A long chain of methods makes a deep tree of a flat text, which may exhaust the stack before it is measured."""
+    """Report a RecursionError as a CompilationError.
+
+    A long chain of methods gives a deep tree, which may exhaust Python's stack before its depth is checked.
+    """
     try:
         yield
     except RecursionError:
@@ -158,7 +168,7 @@ class _MapLowering(ChainLowering):
         return names
 
     def source(self, node: ast.Expression) -> tuple[MapSource, list[str]]:
-        """What the map runs over, and the names behind that word."""
+        """Parse the start of a map, such as `docs.Orders`. Return what it runs over, and the names after the first."""
         names: list[str] = []
         here = node
         while not isinstance(here, ast.Name):

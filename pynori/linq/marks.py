@@ -1,6 +1,8 @@
-"""Carries boosts, places and created fields through the result of a reduce.
+"""Carries *marks* through the result of a reduce.
 
-A result is a document, which cannot hold a marked value. So it holds `{"@mark": [kind, value, second]}` instead.
+A mark is a value that the index treats specially: a boosted value, a geospatial point or shape, or a field made by
+CreateField. A reduce's result is stored as a document, which cannot hold such values. So each mark is encoded as
+`{"@mark": [kind, value, second]}`, and decoded again when the result is indexed.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from pynori.expr.tree import Literal, Node
 
 
 def mark_as_object(node: Node) -> Node:
-    """For `tree.rewrite`."""
+    """Replace a Mark node with the record that encodes it. This is a callback for `tree.rewrite`."""
     if not isinstance(node, tree.Mark):
         return node
     parts = tree.Array((Literal(node.kind), node.value, node.second or Literal(None)))
@@ -23,7 +25,10 @@ def mark_as_object(node: Node) -> Node:
 
 
 def with_marks(fields: dict[str, Any], json: bytes) -> tuple[dict[str, Any], bytes]:
-    """The fields of a result with their marks, and its JSON without places and created fields. Raises: ValueError."""
+    """Decode the marks in a result. Raises: ValueError.
+
+    Return its fields for the index, and its JSON without boosts, geospatial values and created fields.
+    """
     marked = {name: _marked(value) for name, value in fields.items()}
     texts = msgspec.json.decode(json, type=dict[str, msgspec.Raw])
     shown = {

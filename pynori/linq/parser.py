@@ -1,6 +1,7 @@
-"""Parses C# by the precedence of its operators, with the clauses of queries on top.
+"""Parses C# expressions and LINQ queries into the nodes of `ast.py`.
 
-It refuses what it does not know, with the place, and never guesses.
+It is a recursive descent parser that handles binary operators by precedence climbing. Anything that it does not know is
+refused with its position, never guessed at. `statements.py` extends it for the bodies of helper methods.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ CAST_TYPES: Final = frozenset((
     "HashSet",
 ))  # fmt: skip
 QUERY_END: Final = frozenset(("select", "group", "from", "where", "let", "orderby", "join", "into"))
-# Words that follow a value, so that `(x)` before them is no cast.
+# Words that can follow a value, so that a `(x)` before them is not a cast.
 BEHIND_VALUE: Final = QUERY_END | {"switch", "when", "by", "in", "on", "equals", "ascending", "descending", "is", "as"}
 
 
@@ -37,14 +38,14 @@ def parse(text: str, property_name: str) -> Expression:
 
 
 def parse_at(text: str, place: Place) -> Expression:
-    """An expression of the library, whose nodes all have the place of the call that it stands for."""
+    """Parse the body of a library method. All nodes get the place of the call, so that errors point there."""
     parser = Parser(text, "")
     parser.fixed_place = place
     return parser.whole()
 
 
 class Parser:
-    """Position in the tokens; one method for each form."""
+    """A cursor over the tokens, with one method for each construct. `at` is the index of the current token."""
 
     def __init__(self, text: str, property_name: str, origin: str = "") -> None:
         self.origin = origin  # as in `failure`
@@ -172,6 +173,7 @@ class Parser:
                 self.fail(f"'{word}' is not expected here")
 
     def behind(self, word: str) -> Expression:
+        """Require a keyword, and parse the expression after it."""
         if not self.take_word(word):
             self.fail(f"expected '{word}', got {self.shown()}")
         return self.expression()
@@ -205,7 +207,8 @@ class Parser:
         lambda_ = self.lambda_expression()
         if lambda_ is not None:
             return lambda_
-        # A chain of conditions is read as a row, also with parentheses around each rest, so it may be long.
+        # A chain `a ? x : b ? y : z` is read in a loop, even if each else branch is in parentheses. So a long chain
+        # does not count as deep nesting.
         cases: list[tuple[Expression, Expression, Place]] = []
         open_count = 0
         made = self.binary(1)
@@ -226,7 +229,7 @@ class Parser:
         return made
 
     def is_whole_rest(self) -> bool:
-        """Whether a parenthesis opens here behind which the expression ends."""
+        """Return whether a parenthesis opens here that encloses the whole rest of the expression."""
         if not self.is_symbol("(") or self.at not in self.closers:
             return False
         behind = self.tokens[self.closers[self.at] + 1]
@@ -468,7 +471,7 @@ class Parser:
         return short_name(first)
 
     def cast_type(self) -> str | None:
-        """The type of a cast that begins here, and move behind it."""
+        """If a cast begins here, consume it and return its type. Otherwise return None."""
         if not self.is_symbol("("):
             return None
         end = self.type_end(self.at + 1)

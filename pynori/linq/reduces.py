@@ -1,8 +1,11 @@
-"""Lowers a reduce, in one of two ways.
+"""Lowers the reduce of a map-reduce index, in one of two ways.
 
-Most reduces give one result for a group, and the same when they take their own results as rows. These run *in parts*,
-so a changed document reduces only a few rows again. Any other reduce *keeps its rows*: the result of a part is the list
-of its rows, and the definition runs once over all rows of a group.
+A *row* is an entry that a map has produced. The index splits the rows of a group into parts, and stores a partial
+result for each, so that a changed document requires only a few rows to be reduced again.
+
+Most reduces give one result for a group, and the same result when they are fed partial results instead of rows. A sum
+is an example. Such a reduce runs *in parts*. Any other, such as an average, *keeps its rows*: a partial result is just
+the list of its rows, and the definition runs once over all rows of the group.
 """
 
 from __future__ import annotations
@@ -27,7 +30,8 @@ RESULTS_FIELD: Final = "@results"  # the one field of what such a reduce gives f
 # Methods before the grouping that leave each row as it is.
 SELECTIONS: Final = frozenset(("Where", "OrderBy", "OrderByDescending", "ThenBy", "ThenByDescending", "Distinct"))
 ONE_TO_ONE: Final = frozenset(("Select", "Boost"))
-ROW_BY_ROW: Final = frozenset(("select", "where", "order", "order_descending"))  # each item of theirs stands for a row
+# Each item that they yield stands for one row.
+ROW_BY_ROW: Final = frozenset(("select", "where", "order", "order_descending"))
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,14 +49,17 @@ class Aggregate:
 
 @dataclass(frozen=True, slots=True)
 class ReduceDefinition:
-    """A reduce: results with equal keys become entries.
+    """One compiled reduce, which combines the rows that have equal keys.
 
-    key: of one result, which is INPUT here; a record when the key has several parts. key_fields: the fields of the
-    results that make the key; empty when it is made of anything else. stages: INPUT is a list of results. aggregates:
-    what each field is computed from, for callers that update them one result at a time. program, key_program: the
-    stages and the key, compiled. A reduce takes its own results as rows, too: `partial` is for that. It has the fields,
-    and COUNT_FIELD if the reduce counts. keeps_rows: `partial` gives ROWS_FIELD instead, and `program` RESULTS_FIELD.
-    has_marks: results have to be read by `marks.with_marks`.
+    key: computes the key of one row, which is its INPUT. It is a record if the key has several parts.
+    key_fields: the fields of a row that make up the key. It is empty if the key is made of anything else.
+    stages: the reduce as a tree, whose INPUT is a list of rows.
+    aggregates: what each field is computed from, for callers that update results one row at a time.
+    program, key_program: `stages` and `key`, compiled.
+    partial: computes a partial result, which can be reduced again. That has the fields, and COUNT_FIELD if the reduce
+    counts.
+    keeps_rows: if true, `partial` outputs only ROWS_FIELD, and `program` only RESULTS_FIELD.
+    has_marks: if true, results have to be decoded with `marks.with_marks`.
     """
 
     key: Expression
@@ -68,7 +75,7 @@ class ReduceDefinition:
 
     @property
     def keeps_key(self) -> bool:
-        """Whether its text shows that a result has the key of its rows, because it copies the key's fields."""
+        """Whether a result is known to have the same key as its rows, because the reduce copies the key's fields."""
         names = [name for name, _ in self.key.fields] if isinstance(self.key, tree.Record) else [""]
         copies = (Aggregate(field, "key", name) for field, name in zip(self.key_fields, names, strict=False))
         return bool(self.key_fields) and all(copy in self.aggregates for copy in copies)
@@ -94,7 +101,7 @@ class ReduceLowering(ChainLowering):
         )  # fmt: skip
 
     def flattened(self, stages: tree.Node, names: Sequence[str], nested: Collection[str]) -> tree.Node:
-        """The stages with the lists within the list of each field laid flat, as RavenDB's results have them."""
+        """Rewrite the output so that nested lists are flattened, as in RavenDB, except in the fields `nested`."""
 
         def flat(name: str, value: Expression) -> tuple[str, Expression]:
             is_number = isinstance(value, tree.Sequence) and value.function in ("sum", "count", "average")
@@ -129,7 +136,10 @@ class ReduceLowering(ChainLowering):
         raise self.error("a reduce must group its input: 'group r by ... into g', or results.GroupBy(r => ...)", place)
 
     def in_parts(self, steps: Sequence[Step]) -> tuple[tuple[str, ...], Stage, Stage] | None:
-        """The fields, the stages, and the stages for a part; None when the reduce has to keep its rows."""
+        """Lower a reduce that can run in parts, or return None if it has to keep its rows.
+
+        Return the names of the fields, the stages for the final result, and those for a partial result.
+        """
         if steps[0].method != "GroupBy" or not all(each.is_stage and each.method in ONE_TO_ONE for each in steps[1:]):
             return None
         groups = self.over_list(INPUT, steps[:1])
@@ -151,7 +161,7 @@ class ReduceLowering(ChainLowering):
         return replace(stages, next=self.partial(stages.next))
 
     def keeping_rows(self, steps: Sequence[Step]) -> tuple[tuple[str, ...], Stage, Stage]:
-        """As in_parts."""
+        """Lower a reduce that keeps its rows. The result has the same form as that of `in_parts`."""
         self.stages, self.group = [], None
         part = Variable(self.fresh("part"))
         own_rows = tree.Coalesce(Member(part, ROWS_FIELD), tree.Array((part,)))
@@ -162,7 +172,7 @@ class ReduceLowering(ChainLowering):
 
 
 def _needs_all_rows(stages: Stage, group: Variable) -> bool:
-    """Whether the stages count, average or test the rows of the group, which a partial result cannot stand for."""
+    """Return whether the stages count, average or test the group's items, which would be wrong for partial results."""
     outputs = [each for node in tree.walk(stages) if isinstance(node, tree.Output) for each in node.fields]
     for node in tree.walk(stages):
         match node:
@@ -179,7 +189,7 @@ def _needs_all_rows(stages: Stage, group: Variable) -> bool:
 
 
 def _rows_of(source: Expression) -> Expression:
-    """The sequence of whose items these stand for one each."""
+    """Look through projections, filters and sorts, and return the sequence whose items they work on."""
     while isinstance(source, tree.Sequence) and source.function in ROW_BY_ROW:
         source = source.source
     return source

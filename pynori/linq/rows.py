@@ -1,7 +1,7 @@
-"""A map-reduce index in C# as functions over rows: maps give them, and the reduce joins those of a group.
+"""Runs a compiled C# map-reduce index: the maps produce rows, and the reduce combines the rows of a group.
 
-A row is a blittable document with the fields of the maps. Its key is a text, which is equal for equal keys. A reduced
-row is a row again, so groups can be reduced in parts and in any order.
+A *row* is a binary document with the fields of the maps. Its *key* is canonical JSON, so equal keys have equal bytes.
+Reducing rows gives a row again, so a group can be reduced in parts and in any order.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ Row = tuple[bytes, bytes]  # key, row
 
 
 def check_shape(maps: Sequence[MapDefinition], reduce: ReduceDefinition | None) -> None:
-    """All maps have the same fields, and the reduce has those too. Raises: CompilationError, naming the difference."""
+    """Check that all maps and the reduce have the same fields. Raises: CompilationError, naming the difference."""
     wanted = set(maps[0].fields)
     for number, fields in enumerate([map_.fields for map_ in maps[1:]], 2):
         if set(fields) != wanted:
@@ -44,7 +44,7 @@ class MapReduce:
         self, map_: MapDefinition, document: Document, id: str, last_modified: int, snapshot: DocumentSnapshot | None,
         references: list[tuple[str, str | None]] | None = None,
     ) -> list[Row]:  # fmt: skip
-        """What one document gives. Raises: ExpressionError."""
+        """Run a map on one document, and return its rows with their keys. Raises: ExpressionError."""
         made = map_.program.documents(
             document, id=id, last_modified=last_modified, snapshot=snapshot, references=references
         )
@@ -56,7 +56,7 @@ class MapReduce:
         return msgspec.json.encode(_canonical(value), order="sorted")
 
     def reduce(self, jobs: list[tuple[bytes, list[bytes]]]) -> list[bytes | BaseException]:
-        """For each key with its rows the row that they become, or why there is none."""
+        """Reduce each pair of a key and its rows to one row. An error is returned in place of that row."""
         return [self._reduced(rows) for _, rows in jobs]
 
     def _reduced(self, rows: list[bytes]) -> bytes | BaseException:
@@ -71,7 +71,7 @@ class MapReduce:
         return made[0]
 
     def entry(self, row: bytes) -> dict[str, Any]:
-        """The fields of a reduced row. Of a reduce that keeps its rows that is RESULTS_FIELD alone."""
+        """Return the fields of a fully reduced row. For a reduce that keeps its rows, the only one is RESULTS_FIELD."""
         if self._reduce.keeps_rows:
             (row,) = self._reduce.program.documents([Document.from_bytes(row)])
         fields: dict[str, Any] = Document.from_bytes(row).to_python()
@@ -80,7 +80,7 @@ class MapReduce:
 
 
 def _canonical(value: Any) -> Any:
-    """The same for values that group together: whole doubles as integers, objects by names."""
+    """Convert whole doubles to integers at any depth, so that 1.0 and 1 fall into the same group."""
     if isinstance(value, float) and value.is_integer() and abs(value) < 1 << 63:
         return int(value)
     if isinstance(value, dict):

@@ -1,6 +1,12 @@
-"""What all parts of the lowering share: the sorts of values, names of variables, errors with their place.
+"""The base class of the lowering, which translates the C# syntax tree to an expression tree of `pynori.expr`.
 
-A value is an expression, or one of three things that exist only while lowering: a *known object*, a lambda, an option.
+Lowering a node gives a `Value`. That is an expression, or one of three things that exist only at compile time:
+
+- `Known`, a *known object*: a `new { }` whose members can be accessed without building it.
+- `Closure`: a lambda, which is inlined where it is applied.
+- `Option`: a member of an enumeration or a culture, which selects a variant of a method.
+
+`force` converts a value to an expression. An `Environment` maps the C# names that are in scope to their values.
 """
 
 from __future__ import annotations
@@ -29,7 +35,7 @@ class Known:
 
 @dataclass(frozen=True, slots=True)
 class Closure:
-    """A lambda, with the names that were known where it stands."""
+    """A lambda, with the environment in which it was written."""
 
     node: ast.Lambda
     environment: Environment
@@ -48,7 +54,7 @@ Environment: TypeAlias = Mapping[str, Value]
 
 
 class Scope(ABC):
-    """One definition: its text for errors, and the names given."""
+    """The state of lowering one definition: its text for error messages, and the variable names used so far."""
 
     def __init__(self, text: str, property_name: str) -> None:
         self.text = text
@@ -59,7 +65,7 @@ class Scope(ABC):
 
     @abstractmethod
     def lower(self, node: ast.Expression, environment: Environment) -> Value:
-        """What an expression means."""
+        """Translate a node of the syntax tree to a value."""
 
     def value(self, node: ast.Expression, environment: Environment) -> Expression:
         return self.force(self.lower(node, environment))
@@ -85,7 +91,7 @@ class Scope(ABC):
         self.fail(f"the definition expands to more than {LINQ_NODES_MAX} operations", place)
 
     def force(self, value: Value) -> Expression:
-        """Any value as an expression."""
+        """Convert a value to an expression. A known object becomes a record, and a lambda is an error."""
         if isinstance(value, Known):
             self.spend(value.place)
             members = tuple((name, self.force(inner)) for name, inner in value.members.items())
@@ -113,7 +119,7 @@ class Scope(ABC):
         return value
 
     def apply(self, function: Value, place: ast.Place, *arguments: Value) -> Value:
-        """The body of a lambda, with the arguments in place of its parameters."""
+        """Inline a lambda: lower its body with the parameters bound to these arguments."""
         closure = self.closure(function, (len(arguments),), place)
         node = closure.node
         variables = {name: self.member(arguments[0], name, place) for name in node.variables}

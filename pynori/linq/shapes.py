@@ -1,4 +1,8 @@
-"""Finds the fields of an index whose entries are computed: it follows a value back to the `new { }` that makes it."""
+"""Finds the field names of an index whose map or reduce does not end directly in a `new { }`.
+
+The names must be known at compile time. So the entry is traced back, through variables, conditions and list operations,
+to each `new { }` that may have created it. The member names of such an object are its *shape*.
+"""
 
 from __future__ import annotations
 
@@ -10,9 +14,10 @@ _KEEPS = frozenset(("where", "order", "order_descending", "distinct", "reverse",
 
 
 def shapes_of(value: Expression, within: Node) -> set[tuple[str, ...] | None]:
-    """The names of the members of each object that a value may be; None for anything else but null.
+    """Return the shape of each object that a value may be. The set includes None if it may be some other non-null
+    value.
 
-    within: the tree that binds its variables, whose names all differ.
+    `within` is the tree that binds the value's variables, whose names must all be distinct.
     """
     return {
         tuple(name for name, _ in each.fields) if isinstance(each, tree.Record) else None
@@ -48,7 +53,7 @@ class _Origins:
         return self.known[key]
 
     def sources(self, node: Expression, depth: int) -> list[tuple[Expression, int]] | None:
-        """One step back; None where the way ends."""
+        """Trace a node back by one step. Return the expressions and depths that it comes from, or None at an origin."""
         match node:
             case Literal(None):
                 return []

@@ -1,7 +1,8 @@
-"""Finds the static members of the classes in the AdditionalSources of an index.
+"""Finds the static members of the C# classes in the AdditionalSources of an index.
 
-A source is read only when a definition uses a name that it has, and a member only when it is used. So a file may also
-hold code that the index does not need, whatever that is.
+Parsing is lazy. A source is scanned only when a definition uses a name that occurs in it, and a member's body is parsed
+only when the member is used. So a source may also contain code that the index does not need, even if it is outside the
+supported subset.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Parameter:
 
 @dataclass(eq=False)
 class Member:
-    """A static method, field or property. start: the token behind its name."""
+    """A static method, field or property. `start` is the index of the token after its name."""
 
     parser: StatementParser
     class_: str
@@ -91,7 +92,10 @@ class Member:
         return least <= count and (is_open or count <= len(self.parameters))
 
     def body(self) -> tuple[ast.Expression, set[str]]:
-        """A block, or the expression for its value; and the names that it assigns to. Raises: CompilationError."""
+        """Parse the member's block or expression, and return it with the names that it assigns to.
+
+        Raises: CompilationError.
+        """
         parser = self.parser
         parser.at, parser.assigned = self.start, set()
         made: ast.Expression
@@ -149,7 +153,7 @@ class Sources:
 
 
 class _Classes:
-    """The declarations of one source. It passes over whatever is no class and no static member."""
+    """The classes and static members that one source declares. Everything else in it is skipped."""
 
     def __init__(self, parser: StatementParser) -> None:
         self.parser = parser
@@ -166,7 +170,10 @@ class _Classes:
                 within.append(opened)
 
     def _declaration(self, class_: str) -> str | None:
-        """Move behind one declaration, or into a class or namespace, whose name it returns."""
+        """Skip one declaration, recording it if it is a static member, and return None.
+
+        For a class or a namespace, stop inside its braces instead, and return its name ("" for a namespace).
+        """
         parser, is_static = self.parser, False
         while parser.token.kind == NAME and parser.token.text in _MODIFIERS:
             is_static |= parser.next().text in ("static", "const")

@@ -1,6 +1,8 @@
-"""Parses the bodies of helper methods: statements, and the expressions that only they may have.
+"""Parses the bodies of helper methods, which are the static methods in an index's AdditionalSources.
 
-A type is kept as it is spelt, without spaces. A pattern becomes a condition over the name SUBJECT.
+It adds to `Parser` the statements, and the expressions that only helpers may use, such as assignments and `switch`. A
+type is kept as a string, spelt as in the source but without spaces. A pattern is converted to an ordinary condition on
+the variable SUBJECT, which stands for the value that is being matched.
 """
 
 from __future__ import annotations
@@ -36,7 +38,7 @@ def item_type(type_: str) -> str:
 
 
 class StatementParser(Parser):
-    """One additional source."""
+    """The parser for one additional source."""
 
     def __init__(self, text: str, name: str) -> None:
         super().__init__(text, "AdditionalSources", name)
@@ -114,7 +116,7 @@ class StatementParser(Parser):
         return ast.Declaration(type_, tuple(variables), place)
 
     def created_type(self) -> str:
-        """Of `= new Type...;`, if nothing is done with the new value."""
+        """Look ahead at `= new Type...;` and return the type, or "" if the statement does more with the new value."""
         start = self.at
         end = self.type_end(start + 2)
         behind = end
@@ -125,7 +127,7 @@ class StatementParser(Parser):
         return "".join(token.text for token in self.tokens[start + 2 : end]) + "[]" * (self.tokens[end].text == "[")
 
     def initial(self, type_: str) -> Expression:
-        """A first value, which may leave out the type: `{ 1, 2 }`, `[1, 2]`, `new()`."""
+        """Parse the initializer of a variable or field, which may omit its type: `{ 1, 2 }`, `[1, 2]` or `new()`."""
         place, name = self.place(), plain_type(type_).removesuffix("?")
         made: Expression
         if self.is_symbol("{") or self.is_symbol("["):
@@ -326,7 +328,7 @@ def _created(name: str) -> str:
 
 
 def _with_item_type(made: Expression, type_: str) -> Expression:
-    """A new collection whose whole numbers are doubles or decimals, if its items are."""
+    """Cast the items of a new collection of doubles or decimals, so that integer literals get that type."""
     name = item_type(type_).removesuffix("?")
     if CASTS.get(name) not in ("double", "decimal"):
         return made

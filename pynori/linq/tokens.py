@@ -1,4 +1,7 @@
-"""C# text to tokens: names, numbers, strings, characters, punctuation; comments and white space are passed over."""
+"""Splits C# source into tokens: names, numbers, strings, characters and punctuation.
+
+Comments and whitespace are skipped. An interpolated string is expanded to the tokens of a call of `string.Format`.
+"""
 
 from __future__ import annotations
 
@@ -51,9 +54,9 @@ class Token:
 
 
 def failure(text: str, offset: int, message: str, property_name: str, origin: str = "") -> CompilationError:
-    """The error of a definition that is not in the subset: place, what is wrong, and the line where it stands.
+    """Return the compilation error for an offset in a text, with its line and column and the source line.
 
-    origin: the name of the additional source that the text is.
+    `origin` is the name of the additional source that the text comes from, or "" for a map or a reduce.
     """
     line = text.count("\n", 0, offset) + 1
     start = text.rfind("\n", 0, offset) + 1

@@ -1,4 +1,8 @@
-"""Turns expressions of C# into those of `pynori.expr`: names, operators and calls become what they mean."""
+"""Lowers C# expressions to those of `pynori.expr`: it resolves names, and translates operators and calls.
+
+`ValueLowering.lower` dispatches on the type of the node, by the table `_LOWER` at the end of this file. Most methods of
+the class therefore handle one kind of node, and are named after it.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ FIELD_PARAMETERS: Final = {"name": 0, "value": 1, "stored": 2, "options": 2, "an
 
 
 def method_as_lambda(method: ast.Access) -> Closure:
-    """`int.Parse` in `Select(int.Parse)`."""
+    """Wrap a method that is passed as a value, like `int.Parse` in `Select(int.Parse)`, in a lambda."""
     call = ast.Invocation(method, (ast.Name("$x", method.place),), method.place)
     return Closure(ast.Lambda(("$x",), call, method.place), {})
 
@@ -47,7 +51,10 @@ class ValueLowering(CallLowering):
         return False
 
     def is_string(self, value: Value) -> bool:
-        """Whether C# has a string here, and not the dynamic value of a document, which compares by its bytes."""
+        """Return whether a value would be statically a string in C#.
+
+        Such a string is compared by culture, while the dynamic value of a document is compared by its bytes.
+        """
         match value:
             case Literal(str()) | tree.Cast("string") | tree.Call() | tree.Arithmetic("+"):
                 return True
@@ -114,7 +121,8 @@ class ValueLowering(CallLowering):
         position, is_typed = node.place.position, self.is_typed(environment)
         if node.operator in tree.ARITHMETIC:
             if node.operator in ("/", "%") and isinstance(left, Literal) and type(left.value) is int:
-                # A number divided by what a document does not have fails, as it does where C# makes an int of it.
+                # Dividing an integer literal by a missing value has to fail, as in C#, which converts that value to the
+                # int 0.
                 right = tree.Coalesce(right, Literal(0), position)
             # As in RavenDB, `Price - Discount` is the price where a document has no discount.
             is_zero = node.operator in "+-*" and isinstance(right, tree.Member) and not in_library(environment)
@@ -139,7 +147,10 @@ class ValueLowering(CallLowering):
         place: ast.Place,
         nested_max: int = 4,
     ) -> Expression:
-        """The value for the first condition that holds. Of more than `nested_max` cases it makes a flat row."""
+        """Return the expression for the value of the first case whose condition holds.
+
+        More than `nested_max` cases become a flat block with jumps, to keep the tree shallow.
+        """
         if len(cases) > nested_max:
             label = self.fresh("$chosen")
             tests = (tree.Conditional(test, tree.Jump(label, value), Literal(None)) for test, value in cases)
@@ -218,7 +229,7 @@ class ValueLowering(CallLowering):
     # ---- calls
 
     def arguments(self, nodes: tuple[ast.Expression, ...], environment: Environment) -> list[Value]:
-        """Without those that change nothing, such as the invariant culture."""
+        """Lower the arguments of a call, and drop those that have no effect, such as the invariant culture."""
         values = [self.lower(node, environment) for node in nodes]
         return [each for each in values if not (isinstance(each, Option) and each.kind == functions.IGNORED)]
 
@@ -256,7 +267,10 @@ class ValueLowering(CallLowering):
         return self.of_regex(name, target, arguments, place) or self.method(name, target, arguments, place)
 
     def of_regex(self, name: str, target: Value, arguments: Sequence[Value], place: ast.Place) -> Value | None:
-        """A method of a Regex or a Match. Where strings have one of that name too, the value decides at run time."""
+        """Lower a method of a Regex or a Match, or return None if the call cannot be one.
+
+        Strings also have Replace and Split, so for those the target is tested at run time.
+        """
         if not self.has_regex or not isinstance(target, tree.NODES):
             return None
         is_code = isinstance(target, Literal) and str(target.value).endswith(regex.END)
