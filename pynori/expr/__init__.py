@@ -1,1 +1,4 @@
-"""Expressions: one tree for conditions and computed fields of every language, and the program made of it."""
+"""The expression tree to which C# index definitions and RQL filters are translated, and its compiler.
+
+`tree.py` defines the nodes. `compile.py` turns a tree into a program, which `pynori_core.expressions` runs natively.
+"""

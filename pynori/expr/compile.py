@@ -1,7 +1,9 @@
-"""Compiles a tree into the bytes that `pynori_core.expressions` checks and evaluates.
+"""Compiles an expression tree to the bytes of a program, which `pynori_core.expressions` validates and runs.
 
-A node stands behind its operands, so its number is higher than theirs. The depth of its scope gives a variable its
-number. ProgramHeader and Node in `evaluate.pxd` of the engine describe the bytes.
+A program is a header, an array of fixed-size nodes, an array of 32-bit *words*, and a pool of strings. Nodes refer to
+their operands by index, and are written after them. A node has three operand slots, `a`, `b` and `c`. One with a
+variable number of operands keeps them as a list in the words. Variables are numbered by the depth of their scope.
+ProgramHeader and Node in the engine's `evaluate.pxd` describe the layout.
 """
 
 from __future__ import annotations
@@ -40,12 +42,12 @@ class TooDeep(ValueError):
 
 
 def compile(node: Node) -> Program:
-    """The program of a map, a condition or a value. Raises: TooDeep, ValueError for what no program can hold."""
+    """Compile a map, a condition or a value. Raises: TooDeep, or ValueError if it exceeds another limit."""
     return Program(program_bytes(node))
 
 
 def program_bytes(node: Node) -> bytes:
-    """As `compile`, unchecked."""
+    """Return the bytes of a program, without having the engine validate them."""
     writer = _Writer()
     root = writer.write(fold(node), 1)
     writer.write_routines()
@@ -64,7 +66,7 @@ class _Writer:
         self.scope: dict[str, int] = {tree.INPUT: 0, tree.PARAMETERS: 1}
         self.next_variable = FIRST_VARIABLE
         self.variables = FIRST_VARIABLE
-        self.labels: list[str] = []  # around the node at work; the place of one is its number
+        self.labels: list[str] = []  # The labels that enclose the current node. A label's number is its index here.
         self.invoked: list[tuple[int, tree.Routine]] = []  # by the number of the node
         self.depth_reached = 0
 
@@ -78,7 +80,10 @@ class _Writer:
         return len(self.nodes) - 1
 
     def list(self, words: Iterable[int]) -> tuple[int, int]:
-        """Place of new words; corrected in `finish` by the words of the fields, which come first."""
+        """Append a list to the words, and return its start and length.
+
+        `finish` later shifts the start, because the names of the output fields go before all lists.
+        """
         start = len(self.words)
         self.words.extend(words)
         return start, len(self.words) - start
@@ -103,6 +108,7 @@ class _Writer:
     # ---- nodes
 
     def write(self, node: Node, depth: int) -> int:
+        """Write a node after its operands, and return its index."""
         if depth > DEPTH_MAX:
             raise TooDeep(f"the expression is nested deeper than {DEPTH_MAX} levels")
         self.depth_reached = max(self.depth_reached, depth)
@@ -124,7 +130,7 @@ class _Writer:
         return self.plain(node, depth)
 
     def write_routines(self) -> None:
-        """Write each routine that is invoked once, behind the rest, and let the invocations name it."""
+        """Write each invoked routine once, after the main tree, and patch the Invoke nodes to point to it."""
         written: dict[tree.Routine, int] = {}
         for number, routine in self.invoked:  # which grows meanwhile
             if routine not in written:
@@ -248,7 +254,7 @@ class _Writer:
 
 
 def _moved(node: bytes, words: int) -> bytes:
-    """The node with its list behind the words of the fields."""
+    """Return a packed node with the start of its list, if it has one, shifted by `words`."""
     operation, flags, number, a, b, c, position = NODE.unpack(node)
     if operation not in _LISTED:
         return node

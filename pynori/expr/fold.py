@@ -1,6 +1,6 @@
-"""Makes a tree smaller: computes constants, and drops what cannot be reached.
+"""Constant folding: simplifies a tree by computing constant expressions and dropping unreachable branches.
 
-It computes nothing that could fail. A division by a constant zero still fails when a document is evaluated.
+Nothing that could fail is computed here. A division by a constant zero still fails only when a document is evaluated.
 """
 
 from __future__ import annotations

@@ -1,9 +1,12 @@
-"""Compiles a regular expression of .NET into the code that `pynori_core.expressions` runs by backtracking.
+"""Compiles a .NET regular expression to code for the backtracking matcher of `pynori_core.expressions`.
 
-The code is a string of words of 24 bits, each written as four characters: the numbers of groups and registers, the
-place of the first instruction, offset and size of each group's name, the instructions (`Instruction` in regex.pyx), and
-the ranges of characters that they take. Then come the names, and END. Anchors are lookarounds, and a counted repetition
-is its body so many times.
+`_Reader` parses the pattern into a tree of parts, and `_Writer` emits instructions for it (`Instruction` in regex.pyx).
+Anchors are compiled as lookarounds, and a counted repetition by repeating its body.
+
+The code is a string, so that a program can hold it like any other value. It consists of 24-bit words, each written as
+four characters. In order, they hold the number of groups, the number of registers, the index of the first instruction,
+the offset and size of each group's name, the instructions, and the character ranges that these match. The names of the
+groups and END follow.
 """
 
 from __future__ import annotations
@@ -34,12 +37,14 @@ Ranges: TypeAlias = tuple[tuple[int, int], ...]  # of codes, with both ends; asc
 
 @dataclass(frozen=True, slots=True)
 class _Set:
+    """Matches one character that is in these ranges."""
+
     ranges: Ranges
 
 
 @dataclass(frozen=True, slots=True)
 class _Choice:
-    """The first row of parts that matches."""
+    """An alternation. Each row is one alternative: a sequence of parts."""
 
     rows: tuple[tuple[_Part, ...], ...]
 
@@ -63,6 +68,8 @@ class _Group:
 
 @dataclass(frozen=True, slots=True)
 class _Same:
+    """A backreference to the group with this name."""
+
     name: str
     ignores_case: bool
 
@@ -85,7 +92,10 @@ _BLOCKS: Final = {"IsBasicLatin": (0, 0x7F), "IsCombiningDiacriticalMarks": (0x3
 
 
 def regex_code(pattern: str, options: int = 0) -> str:
-    """options: of OPTIONS. Raises ValueError for a pattern that is wrong, too large, or has what is not supported."""
+    """Compile a pattern. `options` is a combination of the bits in OPTIONS.
+
+    Raises ValueError if the pattern is invalid, too large, or uses something that is not supported.
+    """
     reader = _Reader(pattern, options)
     whole = reader.whole()
     names = [*map(str, range(reader.unnamed + 1)), *reader.named]  # in .NET, named groups come last
@@ -240,7 +250,7 @@ class _Reader:
         return ord("\a\b\x1b\f\n\r\t\v"["abefnrtv".index(found[5])] if found[5] else found[6])
 
     def named_class(self) -> Ranges:
-        """Empty when none begins here."""
+        """Parse a class such as `d` or `p{Lu}` after its backslash, and return its ranges, or () if there is none."""
         if (found := self.read(_CLASS)) is None:
             return ()
         letter = found[0][0]
@@ -276,7 +286,10 @@ def _categories(names: str) -> Ranges:
 
 @cache
 def _category_runs() -> list[tuple[str, tuple[int, int]]]:
-    """.NET reads a character beyond 16 bits as two surrogates, so it has their category."""
+    """Return the runs of code points that have the same Unicode category.
+
+    All code points beyond 16 bits count as surrogates (Cs), since .NET reads each as a surrogate pair.
+    """
     runs, start = [("Cs", (0x10000, _LAST))], 0
     for category, run in groupby(map(unicodedata.category, map(chr, range(0x10000)))):
         end = start + len(list(run))
@@ -303,13 +316,13 @@ def _joined(ranges: Iterable[tuple[int, int]]) -> Ranges:
 
 
 def _without(ranges: Ranges) -> Ranges:
-    """All other characters."""
+    """Return the complement of these ranges."""
     gaps = zip((0, *(high + 1 for _, high in ranges)), (*(low - 1 for low, _ in ranges), _LAST), strict=True)
     return tuple((low, high) for low, high in gaps if low <= high)
 
 
 class _Writer:
-    """The words of one code."""
+    """Emits the code of one pattern. Within a lookbehind, parts are written to match `backwards`."""
 
     def __init__(self, names: list[str]) -> None:
         self.names = names

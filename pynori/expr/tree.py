@@ -1,13 +1,15 @@
 """The expression tree: immutable nodes for conditions, computed fields and the maps of indexes.
 
-C# and RQL are lowered to these nodes. `compile` turns them into the bytes that `pynori_core.expressions` evaluates,
-`fold` makes them smaller, and `describe` shows them. `evaluate.pxd` of the engine says what each node means, beside the
-operation of the same name. There are *values* and *stages*: a map is a chain of stages that ends in an Output, a
-condition is a value.
+C# and RQL are translated to these nodes. `compile` turns them into a program for `pynori_core.expressions`, `fold`
+simplifies them, and `describe` prints them. The engine's `evaluate.pxd` defines the exact meaning of each node, at the
+operation of the same name.
 
-Variables have names. An inner variable hides an outer one of the same name. INPUT is what the program runs over: a
-document, or the list of results that a reduce takes. PARAMETERS is an object of query parameters. `position` is the
-place of the node in its source, and does not count when nodes are compared.
+There are two sorts of nodes. A *value* computes something, such as a condition. A *stage* is one step of a pipeline and
+points to the next. A map is a chain of stages that ends in an Output.
+
+Variables are named, and an inner one hides an outer one of the same name. INPUT is what the program runs on: a
+document, or the list of results that a reduce takes. PARAMETERS is an object with the query's parameters. A node's
+`position` locates it in its source, and is ignored when nodes are compared.
 """
 
 from __future__ import annotations
@@ -219,10 +221,12 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Sequence:
-    """A function with lambdas over a sequence; function: one of SEQUENCES.
+    """A LINQ-style operation on a sequence, such as "select" or "sum". `function` is one of SEQUENCES.
 
-    parameters: names of the item, of its position, and of select_many's inner item or fold's value so far; "" for none.
-    `second` is the result of select_many, the element of group, the first value of fold.
+    parameters: the variables that `body` and `second` can use, with "" for an unused one. They are the item, its index,
+    and either the inner item of select_many or the accumulator of fold.
+    body: the body of the operation's lambda, if it has one.
+    second: the result selector of select_many, the element selector of group, or the initial value of fold.
     """
 
     function: str
@@ -239,9 +243,10 @@ COMPARE_EXCHANGE: Final = "@compare-exchange"
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """Another document by its id, or several by a list of ids. One of another collection is missing.
+    """Loads a document by its id, or several by a list of ids. One that is not in `collection` counts as missing.
 
-    is_followed: the reference is reported with the collection.
+    is_followed: whether the reference is reported together with its collection. It is false for
+    NoTracking.LoadDocument.
     """
 
     id: Expression
@@ -252,7 +257,7 @@ class Load:
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """A value that an index treats in its own way; kind: one of MARKS."""
+    """A value that an index treats specially, such as a boosted value or a geospatial point. `kind` is one of MARKS."""
 
     kind: str
     value: Expression
@@ -308,9 +313,10 @@ class Jump:
 
 @dataclass(eq=False, slots=True)
 class Routine:
-    """What an Invoke runs. It is no part of a tree, and is filled after it is made, so that it can invoke itself.
+    """A function that an Invoke calls. It is not part of a tree, and its body is set later so that it can recurse.
 
-    variables: its parameters, then its locals. is_constant: it runs once for an input, and keeps its value.
+    variables: its parameters, followed by its local variables.
+    is_constant: it runs only once for each input, and its value is reused.
     """
 
     name: str
