@@ -1,14 +1,15 @@
-"""Histories of compare-exchange operations by many clients, and whether they are linearizable.
+"""Checks that a history of compare-exchange operations by many clients is linearizable.
 
-Each value has an index that its change got from the cluster, so the order of the changes of a key is told by the system
-itself, and a history is linearizable exactly when that order can be the truth:
+A history is *linearizable* if its operations can be put into one order that explains every result, with each operation
+taking effect between its begin and its end. No search for that order is needed here, because the cluster gives each
+change an index, which reveals it. The history is linearizable exactly if all of this holds for each key:
 
-- indexes are given once, and a change that was made from index i follows the change with index i directly;
-- whatever ends before something else begins is not behind it in that order: real time is kept;
-- what is read is a value that somebody wrote, before the read ended;
-- a change that was refused told an index that was there at some moment within it.
+- No index is given twice, and a write that expected index i directly follows the write that got index i.
+- An operation that ends before another begins does not come after it in that order.
+- Every value that was read was written by someone, in a write that began before the read ended.
+- A refused write reports an index that was current at some time during that write.
 
-An operation without an answer may have happened at any moment after its begin, or never.
+An operation without a response may have taken effect at any time after it began, or never.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Operation:
 
 
 def violations(history: Iterable[Operation]) -> list[str]:
-    """What cannot be explained by any order; empty for a linearizable history."""
+    """Return a description of everything that no order can explain. The list is empty for a linearizable history."""
     keys: dict[str, list[Operation]] = defaultdict(list)
     for operation in history:
         keys[operation.key].append(operation)
@@ -71,7 +72,10 @@ def _violations_of(key: str, operations: list[Operation]) -> Iterator[str]:
 
 
 def _broken_chain(key: str, by_index: dict[int, Operation], unknown: dict[object, Operation]) -> Iterator[str]:
-    """Each change must have been made from the one before it; what nobody saw may lie between two."""
+    """Check that each write expected the index of the write before it.
+
+    A gap is allowed if it may hold a write that got no response and that nobody has read.
+    """
     before = 0
     for index in sorted(by_index):
         write = by_index[index]
@@ -82,7 +86,7 @@ def _broken_chain(key: str, by_index: dict[int, Operation], unknown: dict[object
 
 
 def _out_of_time(key: str, operations: list[Operation]) -> Iterator[str]:
-    """An index that was seen is never older than one that was seen before it began."""
+    """Check that no operation sees a lower index than one that ended before it began."""
     answered = [each for each in operations if each.end != NEVER]
     ends = sorted(answered, key=lambda each: each.end)
     position, newest, witness = 0, 0, None

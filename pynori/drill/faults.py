@@ -1,7 +1,11 @@
-"""The faults of a drill. Each is a context manager that begins one and ends it.
+"""The faults that a drill injects, such as kills, network partitions and full disks.
 
-Only one node is ever set back, since two that forget may take with them what a majority had. A full disk is a real one:
-a small tmpfs in a mount namespace of the drill, which needs no privileges where user namespaces are allowed.
+Each fault is a context manager, which starts it on entry and ends it on exit. `plan` chooses the faults of a round, and
+`Faults.strike` runs one.
+
+Only one node (FORGETFUL_NODE) ever loses data, through an old copy or a lost disk. If two did, they could legitimately
+lose something that a majority had stored. A full disk is a real one: a small tmpfs in the drill's own mount namespace,
+which needs no privileges where user namespaces are allowed.
 """
 
 from __future__ import annotations
@@ -53,7 +57,8 @@ def plan(kinds: Sequence[str], members: Sequence[int], random: Random) -> list[F
     for kind in random.sample(sorted(kinds), len(kinds)):
         count = 1 if kind in ("reboot", "slips") else min(len(members), random.choice((1, 1, 2)))
         victims = (fixed[kind],) if kind in fixed else tuple(sorted(random.sample(members, count)))
-        seconds = random.uniform(0.5, 3) + (3 if kind in ("clock", "full-disk") else 0)  # they are noticed late
+        # Nodes notice a clock jump and a full disk late, so those last longer.
+        seconds = random.uniform(0.5, 3) + (3 if kind in ("clock", "full-disk") else 0)
         faults.append(Fault(kind, victims, seconds, random.randrange(4)))
     return faults
 
@@ -97,7 +102,8 @@ class Faults:
             }  # fmt: skip
         if self._has_mount:
             nodes.directory(SMALL_DISK_NODE).mkdir()
-            # In the namespace the nodes take themselves for root, whose file in /dev/shm may be another user's.
+            # In the namespace the nodes believe that they are root, and root's file in /dev/shm may belong to another
+            # user. So they get a /dev/shm of their own.
             shared = [] if nodes.folder.is_relative_to("/dev/shm") else ["/dev/shm"]
             for place in (str(nodes.directory(SMALL_DISK_NODE)), *shared):
                 subprocess.run(
@@ -112,6 +118,7 @@ class Faults:
             kept.rename(place)
 
     def strike(self, fault: Fault, round: Round) -> None:
+        """Inject a fault, keep it up for its duration, and end it. Record in `round` what a node may have forgotten."""
         kinds: dict[str, Callable[[Fault], contextlib.AbstractContextManager[None]]] = {
             "kill": self._kill, "freeze": self._freeze, "partition": self._partition, "one-way": self._one_way,
             "slow-link": self._slow_link, "clock": self._clock_jump, "full-disk": self._full_disk,

@@ -1,6 +1,7 @@
-"""How the clients of namespaces, locks, scans and watches make their calls.
+"""Sends the gRPC requests of the clients that test namespaces, locks, scans and watches, and times their responses.
 
-They speak in the messages of gRPC. The simulation and the drill differ only in the `Transport` that they give them.
+These clients run both in the deterministic simulation and against real processes in a drill. The only difference is the
+`Transport` that their `Caller` is given.
 """
 
 from __future__ import annotations
@@ -21,12 +22,14 @@ from pynori.rpc.schema import Method
 Transport = Callable[[Method[Any, Any], Any, float, Callable[[Any], object]], Awaitable[str]]
 
 RETRY_PAUSE_S = 0.05
-_TRIES_MAX = 600  # outlasts any fault, since each write without a response doubles the orders to search
+# Enough to outlast any fault. Giving up is costly, since each write with an unknown outcome doubles the number of
+# orders that the linearizability check has to search.
+_TRIES_MAX = 600
 _REFUSALS = (KeyMissing.code, LeaseLost.code, LockLost.code, VersionMismatch.code)
 
 
 class Exchange(NamedTuple):
-    """A request from its first try to its last."""
+    """The outcome of one request, from its first attempt to its last."""
 
     begin: float
     outcome: str  # DONE, the code of a refusal, or empty if it is not known
@@ -36,7 +39,7 @@ class Exchange(NamedTuple):
 
 
 class Caller:
-    """What all these clients of one run share."""
+    """Makes the calls of all clients of one run, and holds their shared clock, random numbers and counters."""
 
     def __init__(self, transport: Transport, now: Callable[[], float], random: Random) -> None:
         self.now = now

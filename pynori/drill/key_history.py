@@ -1,10 +1,12 @@
-"""Histories of puts, deletes and gets, and whether they are linearizable.
+"""Checks that a history of puts, deletes and gets is linearizable.
 
-A delete leaves no version to read, and a refusal tells none, so the versions do not give the whole order as they do
-for compare-exchange values. The order of each key is searched instead, as by Wing and Gong. Keys that only get
-conditional puts also go through `exchange_history.py`, which argues from the versions alone.
+A history is *linearizable* if its calls can be put into one order that explains every result, with each call taking
+effect between its begin and its end. A call without a response may have taken effect at any time after it began, or
+never.
 
-An operation without a response may have happened at any moment after its begin, or never.
+Versions alone do not reveal that order, as they do in `exchange_history.py`, because a deleted key has no version and a
+refused write reports none. So an order is searched for each key, by the algorithm of Wing and Gong. Keys that get only
+conditional puts are additionally checked by `exchange_history.py`.
 """
 
 from __future__ import annotations
@@ -17,8 +19,8 @@ from itertools import islice
 from pynori.drill import exchange_history as by_versions
 from pynori.drill.exchange_history import NEVER
 
-ABSENT = 0  # as a condition
-STATES_MAX = 500_000  # that the search of one key looks at
+ABSENT = 0  # The index of a key that does not exist. As a condition, it requires the key to be absent.
+STATES_MAX = 500_000  # The search for one key gives up after this many states.
 
 State = tuple[bytes | None, int]  # the value, and the highest index that is known to have been given
 
@@ -38,7 +40,7 @@ class Call:
 
 
 def violations(history: Iterable[Call]) -> list[str]:
-    """For each key, something that no order can explain; empty for a linearizable history."""
+    """Return one violation for each key that no order can explain. The list is empty for a linearizable history."""
     keys: dict[bytes, list[Call]] = defaultdict(list)
     for call in history:
         keys[call.key].append(call)
@@ -65,13 +67,18 @@ def _as_exchange(call: Call) -> by_versions.Operation:
 
 
 def _search(calls: list[Call], indexes: dict[bytes | None, int]) -> str:
-    """calls: those with a response first, by their begin. Returns where the longest order ends, or ""."""
+    """Search depth-first for a valid order of one key's calls. Return "" if there is one, or else a complaint.
+
+    `calls` has those with a response first, sorted by their begin. Only these must appear in the order. A node of the
+    search is a bit mask of the calls that are ordered so far (`done`), and the key's state after them. The next call
+    must have begun before `due` ends, which is the remaining call that ends first.
+    """
     count = sum(call.end != NEVER for call in calls)
     start: tuple[int, State] = (0, (None, 0))
     seen, stack, furthest = {start}, [start], (-1, start[1], calls[0])
     while stack:
         done, state = stack.pop()
-        first = (~done & (done + 1)).bit_length() - 1  # all before it are in the order
+        first = (~done & (done + 1)).bit_length() - 1  # The lowest bit that is not set.
         if first >= count:
             return ""
         ready, due = [], calls[first]
@@ -88,7 +95,8 @@ def _search(calls: list[Call], indexes: dict[bytes | None, int]) -> str:
             for position in ready
             if calls[position].begin <= due.end and (after := _after(calls[position], state, indexes)) is not None
         ]
-        # What changes nothing loses nothing by coming first.
+        # If a call with a response fits here and leaves the state unchanged, placing it now rules out no order. So no
+        # alternative needs to be tried.
         steps = [step for step in steps if step[1] == state and step[0] ^ done < 1 << count][:1] or steps
         stack += [step for step in reversed(steps) if step not in seen]
         seen.update(steps)
@@ -98,7 +106,7 @@ def _search(calls: list[Call], indexes: dict[bytes | None, int]) -> str:
 
 
 def _after(call: Call, state: State, indexes: dict[bytes | None, int]) -> State | None:
-    """The state after a call; None: it cannot have had its outcome in this one."""
+    """Return the state after a call, or None if the call cannot have had its outcome in this state."""
     value, highest = state
     holds = call.expected is None or call.expected == indexes.get(value)
     if call.kind == "get":

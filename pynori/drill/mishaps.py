@@ -1,6 +1,7 @@
-"""Faults of a drill that last until the cluster has coped with them: a hanging disk, a reboot, a lost disk, slips.
+"""The faults of a drill that last until the cluster has coped with them, as opposed to a fixed time.
 
-The cluster promises that only while nothing else fails, so each fault waits until all nodes are healthy.
+They are a hanging disk, a reboot of all nodes, a lost disk, and *slips*, which are an operator's mistakes. The cluster
+promises to cope only if nothing else fails at the same time, so each fault first waits until all nodes are healthy.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ ssize_t pwritev64(int file, const struct iovec *parts, int count, off64_t offset
 
 
 class Mishaps:
-    """Each fault is a context manager that takes its node."""
+    """Each fault is a context manager, whose argument is the node that it affects."""
 
     def __init__(self, nodes: Nodes) -> None:
         self._nodes = nodes
@@ -67,7 +68,7 @@ class Mishaps:
 
     @contextlib.contextmanager
     def hanging_sync(self, node: int) -> Iterator[None]:
-        """No sync of the node returns, until it has said so and another node leads."""
+        """Block all disk syncs of a node, until it reports that it is not ready and another node is the leader."""
         nodes = self._nodes
         self._wait_until_healthy()
         tag = nodes.tag(node)
@@ -81,7 +82,10 @@ class Mishaps:
 
     @contextlib.contextmanager
     def reboot(self, missing: int) -> Iterator[None]:
-        """All nodes are killed, and find the marks of an earlier boot. The others must serve before one returns."""
+        """Simulate a reboot of all nodes, of which the node `missing` returns late. The others must serve without it.
+
+        The nodes are killed, and their recovery marks are edited to look as if they came from an earlier boot.
+        """
         nodes = self._nodes
         self._wait_until_healthy()
         running = list(nodes.processes)
@@ -98,7 +102,7 @@ class Mishaps:
 
     @contextlib.contextmanager
     def lost_disk(self, node: int) -> Iterator[None]:
-        """The node starts with an empty directory, and is then replaced by itself."""
+        """Restart a node with an empty data directory, and then have the cluster accept it as its own replacement."""
         nodes = self._nodes
         self._wait_until_healthy()
         path = f"/admin/cluster/node/replace?nodeTag={nodes.tag(node)}&url={nodes.address(node, 2)}"
@@ -130,7 +134,7 @@ class Mishaps:
         self._wait_until_complete()
 
     def _remove_beside(self, dead: int) -> None:
-        """Of three voters one is dead, so the removal of another would leave no majority."""
+        """Kill one of three voters, and check that removing another is refused, since that would leave no majority."""
         nodes, asked = self._nodes, self._other_than(self._other_than(dead), dead)
         known = nodes.ask(asked, "GET", "/cluster/topology")["Topology"]
         if len(known["AllNodes"]) != 3 or nodes.spare in nodes.processes:

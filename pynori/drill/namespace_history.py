@@ -1,7 +1,8 @@
-"""Whether the history of one namespace is linearizable, by the rules of `namespace_model.py`.
+"""Checks that the history of one namespace is linearizable, by the rules of `namespace_model.py`.
 
-Only a transaction that succeeds tells its index in the log. Refusals, leases, waiters and expirations tell none, so the
-order is searched, as in `key_history.py`. The indexes that are known must rise along it.
+Only a successful transaction reports its index in the Raft log. Refusals, leases, lock waiters and expirations do not.
+So a valid order is searched for depth-first, as in `key_history.py`. The indexes that are known must rise along that
+order.
 """
 
 from __future__ import annotations
@@ -48,7 +49,11 @@ def violations(history: Iterable[Call], clock_rate_max: float = 1.0) -> list[str
 
 
 def _completed(history: list[Call], clock_rate_max: float) -> Iterator[Call]:
-    """Yield the calls with the least that their TTLs can last, and with the indexes that only reads have told."""
+    """Yield the calls, adjusted for the search.
+
+    A TTL becomes the shortest time that it can really last. A write without a response gets its index from a read that
+    saw its value, if there is one.
+    """
     indexes = {value: index for call in history for value, index in call.entries.values()}
     for call in history:
         if call.ttl_s:
@@ -78,10 +83,11 @@ def _ready(calls: list[Call], answered_count: int, done: int) -> list[int]:
 
 
 def _steps(calls: list[Call], ready: list[int], done: int, state: State, now: float) -> list[_Step]:
+    """Return the nodes of the search that follow from placing one of the `ready` calls next."""
     steps = []
     for position in ready:
         states = states_after(calls[position], state, now)
-        if calls[position].only_observes and states == [state]:  # it loses nothing by coming first
+        if calls[position].only_observes and states == [state]:  # Placing it now rules out no order.
             return [(done | 1 << position, state)]
         steps += [(done | 1 << position, after) for after in states]
     return steps

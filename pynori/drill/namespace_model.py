@@ -1,8 +1,12 @@
-"""What a namespace with keys, leases and one lock may respond to each call. It shares no code with the server.
+"""A model of a namespace with keys, leases and one lock, which says what results each call may have.
 
-A lease, a lock or a place in its queue may end at any time after its `safe_until`, which is its TTL after the begin of
-its last renewal. Nothing shows that end but a later call, so the model lets it happen just before a call that needs it.
-A lock among the hashed keys has the same model, without other keys.
+`namespace_history.py` checks recorded calls against it. It deliberately shares no code with the server.
+
+A lease, the holding of the lock, and a place in the lock's queue are each a `Claim`. A claim may expire at any time
+after its `safe_until`, which is its TTL after its last renewal began. An expiration can be observed only by a later
+call, so the model lets it happen just before a call whose result requires it.
+
+A lock outside any namespace, among the hashed keys, uses the same model without other keys.
 """
 
 from __future__ import annotations
@@ -124,7 +128,7 @@ def states_after(call: Call, state: State, now: float) -> list[State]:
 
 
 def _expirations(call: Call, state: State, now: float) -> Iterator[State]:
-    """Yield the state itself, and each that it can have turned into by `now` as far as the call can tell."""
+    """Yield the state itself, and each state that expirations visible to this call can have produced by `now`."""
     uses_lock = bool(call.holder or call.token) or LOCK_KEY in call.keys
     locks = _lock_expirations(state.lock, now) if uses_lock else [state.lock]
     visible = set() if call.holder else {call.lease, *(key.lease for key in state.keys)}

@@ -1,7 +1,8 @@
-"""Relays through which nodes reach each other, so that links can be cut or slowed without privileges.
+"""TCP relays through which the nodes of a drill reach each other, so links can be cut or slowed without privileges.
 
-A cut holds back the bytes of one direction, as a network does that drops packets. Node n is at 127.0.0.n, and a caller
-is known by the address in its hello. Callers without one are clients, which are never cut off.
+A *cut* holds back the bytes of one direction, like a network that drops packets. Node n is at 127.0.0.n. A relay learns
+which node is calling from the URL in the Pynori-Hello header. A caller without that header is a client, and is never
+cut off.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ class Relays:
     """Belongs to one event loop, but any thread may change `cuts` and `delays`."""
 
     def __init__(self) -> None:
-        self.cuts: set[tuple[int, int]] = set()  # from which node nothing comes to which
+        self.cuts: set[tuple[int, int]] = set()  # The (source, target) pairs that are cut.
         self.delays: dict[int, float] = {}  # by node, the seconds that each piece to or from it takes
         self._servers: dict[int, Listening] = {}
 
@@ -71,6 +72,7 @@ class Relays:
             await self._passes(source, target)
 
     async def _passes(self, source: int, target: int) -> None:
+        """Wait until data may pass from one node to another: for the link's delay, and for as long as it is cut."""
         if source and target and (delay_s := self.delays.get(source) or self.delays.get(target)):
             await asyncio.sleep(delay_s)
         while (source, target) in self.cuts:

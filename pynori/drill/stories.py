@@ -1,8 +1,10 @@
-"""A drill's client that acts out short scenarios on its own documents, and checks how each of them has ended.
+"""A drill's client that acts out short scenarios on documents of its own, and later checks how each has ended.
 
-race     one member edits or deletes a document while another gives it its first counter or attachment
-lease    a document that expires in a month, which no wrong clock may delete
-pay      an increment with a request id, whose connection is reset, and which is then repeated at any member
+- *race*: one node edits or deletes a document while another gives it its first counter or attachment. The edit must
+  survive.
+- *lease*: a document expires in a month. A node with a wrong clock must not delete it.
+- *pay*: an increment with a request id is sent, its connection is reset, and the request is repeated at other nodes. It
+  must be applied at most once.
 """
 
 from __future__ import annotations

@@ -1,4 +1,8 @@
-"""Whether a watch has delivered every change after its listing, once and in order."""
+"""Checks that a watch has delivered every change after its initial listing, exactly once and in order.
+
+Within one shard, and thus within a namespace, all events have one order. Across shards, only the events of each key are
+ordered. The argument `has_one_order` tells which case applies.
+"""
 
 from __future__ import annotations
 
@@ -53,6 +57,7 @@ def violations(watches: Iterable[Watched], writes: list[Write], has_one_order: b
 
 
 def _disorders(watched: Watched, has_one_order: bool) -> Iterator[str]:
+    """Describe the events that were delivered twice or out of order."""
     latest = {key: Event(key, value, index) for key, (value, index) in watched.listing.items()}
     highest_index = max((event.version for event in latest.values()), default=0)
     for event in watched.events:
@@ -68,6 +73,7 @@ def _disorders(watched: Watched, has_one_order: bool) -> Iterator[str]:
 
 
 def _gaps(watched: Watched, writes: list[Write], has_one_order: bool) -> Iterator[str]:
+    """Describe the acknowledged writes after the listing that the watch has moved past without delivering them."""
     delivered = set(watched.events)
     reached: dict[bytes, int] = defaultdict(int)  # by key, the index of its last event
     reached.update((event.key, event.version) for event in watched.events)
