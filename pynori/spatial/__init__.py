@@ -1,4 +1,4 @@
-"""Places: shapes and their texts, how they relate, the cells that stand for them in an index, distances."""
+"""Geospatial support: shapes, their text forms, the relations between them, and how an index stores them."""
 
 from typing import Final
 

@@ -1,9 +1,12 @@
-"""Cells: squares of a quadtree, which stand for shapes in an index and in queries.
+"""Maps shapes to the cells of a quadtree, which are the terms of a spatial index.
 
-A cell's name has a digit for each level; the quarters are south-west, south-east, north-west, north-east. The names of
-all cells within a cell begin with its name, so they are one range of terms. A point has one cell, the smallest. Any
-other shape has a few cells that cover it. A query's shape has cells inside it, whose points all match, and cells on its
-border. On a plane the outermost cells have no end.
+The whole area is divided into four quarters, each of those again, and so on for LEVELS levels. A cell's name has one
+digit for each level: 0 to 3 for south-west, south-east, north-west and north-east. So the names of all cells within a
+cell begin with its name, and form one range of terms.
+
+A point is indexed as one cell of the smallest size, and any other shape as a few cells that cover it. A query's shape
+is covered by cells that are *inside* it, all of whose points match, and cells on its *border*, whose points need an
+exact check. On a plane, the outermost cells extend to infinity.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ class Cover(msgspec.Struct, frozen=True):
     border: tuple[str, ...]
 
     def ancestors(self) -> list[str]:
-        """The names of all cells around these. Larger shapes are known by them."""
+        """Return the names of all larger cells that contain these. A larger shape may be indexed under one of them."""
         return sorted({name[:size] for name in (*self.inside, *self.border) for size in range(len(name))})
 
 
@@ -162,7 +165,7 @@ def _quarters(cell: Bounds) -> tuple[Bounds, Bounds, Bounds, Bounds]:
 
 
 def _look(cell: Bounds, bounds: Bounds, parts: Iterable[_Alive]) -> tuple[Touch, list[_Alive]]:
-    """How the cell lies to the whole shape, and the parts that still matter within it."""
+    """Classify a cell against the whole shape, and return the parts of the shape that still matter within it."""
     left: list[_Alive] = []
     square = _endless(cell, bounds)
     for part, edges, boxed in parts:
@@ -181,7 +184,7 @@ def _look(cell: Bounds, bounds: Bounds, parts: Iterable[_Alive]) -> tuple[Touch,
 
 
 def _endless(cell: Bounds, bounds: Bounds) -> Bounds:
-    """The cell with the sides on the plane's bounds moved far away. Those on the world's bounds stay."""
+    """On a plane, extend those sides of a cell that lie on the bounds to FOREVER. On the sphere, change nothing."""
     if bounds == WORLD:
         return cell
     return (
@@ -248,7 +251,7 @@ def _circle_touch(circle: Circle, cell: Bounds) -> Touch:
 
 
 def _turn(x: float, other: float) -> float:
-    """The longitude from one to the other, the short way."""
+    """Return the signed difference in longitude from `x` to `other`, the short way round."""
     return (other - x + 180) % 360 - 180
 
 

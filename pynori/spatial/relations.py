@@ -1,8 +1,11 @@
 """Tests how two shapes relate: whether they intersect, and whether one lies within the other.
 
-Borders belong to their shapes. On the sphere, figures are compared as they are laid out, and shifted by a turn either
-way. Circles are measured by great-circle distances to straight edges. A figure lies within a collection when it lies
-within one of its members. When only several members together cover it, that is not found.
+A shape includes its border. On the sphere, figures are compared in their flat layout (see shapes.py), and again shifted
+by 360 degrees in each direction. Circles are compared by the great-circle distance from their centre to the straight
+edges.
+
+A figure counts as within a collection only if it lies within a single member. It is not detected if only several
+members together cover it.
 """
 
 from __future__ import annotations
@@ -274,9 +277,9 @@ def _may_reach(circle: Circle, edge: Edge) -> bool:
 
 
 def _edge_distance(circle: Circle, edge: Edge, pick: Callable[[float, float], float]) -> float:
-    """The least (pick: min) or greatest (max) distance of an edge from the middle.
+    """Return the least (`pick` is min) or the greatest (max) distance between an edge and the circle's centre.
 
-    Samples bracket the place, and a search by thirds narrows it down.
+    On the sphere, samples along the edge bracket the extreme, and a ternary search narrows it down.
     """
     if not circle.geographic:
         ends = pick(_distance(circle, edge[0], edge[1]), _distance(circle, edge[2], edge[3]))

@@ -1,10 +1,11 @@
-"""Shapes: figures with straight edges, circles, and collections of both, on the sphere or on a plane.
+"""The shapes: figures with straight edges, circles, and collections of both, on the sphere or on a plane.
 
-x is the longitude, y the latitude. On the sphere an edge is straight in longitude and latitude and goes the short way
-round; an edge of exactly 360 degrees goes all the way. A figure that crosses the dateline is laid out in one piece, so
-its x runs past 180. A ring that goes once around the earth encloses the nearer pole, and is closed along it.
+x is the longitude, and y the latitude. A figure on the sphere is *laid out* on a flat map, so that plane geometry
+applies. An edge is straight in longitude and latitude, and goes the short way round, except that an edge of exactly 360
+degrees goes all the way. A figure that crosses the date line stays in one piece, so its x runs past 180. A ring that
+circles the earth encloses the nearer pole, and is closed along that pole.
 
-Invariant: on the sphere the lowest x of a figure lies in [-180, 180). Only boxes all around the earth have any x.
+Invariant: on the sphere, the lowest x of a figure is in [-180, 180). Only a box that spans all longitudes is exempt.
 """
 
 from __future__ import annotations

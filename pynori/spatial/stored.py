@@ -1,8 +1,9 @@
-"""What an index stores of a spatial field: cells, and the coordinates or the shape for exact checks.
+"""Encodes a shape as the values that an index stores for a spatial field, and decodes it again.
 
-The terms of the field itself are cells. Up to three more fields, which no query names, stand beside it. `#x` and `#y`
-hold the numbers of an entry that is one point. `#shape` holds the WKT of any other shape, in pieces whose order as
-terms is that of the text. Where an entry has several places, `|` stands between their texts.
+The terms of the field itself are cells (see cells.py), which find candidates. Exact checks use hidden fields, whose
+names are the field's name plus a suffix. For a single point, `#x` and `#y` hold its coordinates. For any other shape,
+`#shape` holds the text from `shape_text`. That is cut into pieces that fit into a term, and each is prefixed with its
+number so that they sort in order. If an entry has several separate locations, their texts are joined with `|`.
 """
 
 from __future__ import annotations
@@ -23,7 +24,10 @@ StoredValues: TypeAlias = dict[str, list[str] | float]
 
 
 def stored_values(shape: Shape, options: SpatialOptions, places: Sequence[Shape] = ()) -> StoredValues:
-    """The values of the fields that stand for a document's shape. places: its parts, when each counts on its own."""
+    """Return the values to index for a shape, by the suffix of their field.
+
+    `places` are the shape's separate locations, if each is to count on its own.
+    """
     values: StoredValues = {"": terms_of(shape, options.bounds)}
     place = as_point(shape)
     if place is not None:
@@ -55,10 +59,13 @@ def _shape_from(text: str, options: SpatialOptions) -> Shape:
 
 
 def shape_text(shape: Shape) -> str:
-    """The text of a shape as it is laid out, so that reading need not lay it out again.
+    """Serialize a shape in its flat layout, so that reading need not compute that again.
 
-    Parts with `;` between them. Each is a letter and numbers: c x y radius bounds · p x y · l or a, bounds, then x, y,
-    x, y of each edge.
+    The parts are separated by `;`. Each is a letter followed by numbers:
+
+    - `c` for a circle: x, y, the radius and the bounds.
+    - `p` for a point: x and y.
+    - `l` for a line, and `a` for an area: the bounds, and then x, y, x, y of each edge.
     """
     return ";".join(map(_part_text, members(shape)))
 

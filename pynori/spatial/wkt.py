@@ -1,8 +1,9 @@
-"""Reads shapes from their texts: WKT, circles, boxes, and the short forms that queries use.
+"""Parses shapes from strings: well-known text (WKT), circles, boxes, and the short forms that queries use.
 
-It reads POINT, LINESTRING, POLYGON, their MULTI forms, GEOMETRYCOLLECTION, ENVELOPE(x low, x high, y high, y low),
-BBOX(x low, y low, x high, y high) and CIRCLE(x y d=radius). Without a word it reads `x y`, `latitude,longitude` and
-`x-low y-low x-high y-high`. Further coordinates of a place are skipped. EMPTY is a shape without a place.
+It accepts POINT, LINESTRING, POLYGON, their MULTI forms, GEOMETRYCOLLECTION, ENVELOPE(x low, x high, y high, y low),
+BBOX(x low, y low, x high, y high) and CIRCLE(x y d=radius). Without a keyword it accepts `x y`, `latitude,longitude`,
+`x-low y-low x-high y-high`, and `geo:` URIs. A third and fourth coordinate of a point are ignored. EMPTY is a shape
+without any point.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _COORDINATES_MAX: Final = 4
 
 
 def parse(text: str, *, geographic: bool = True, units: Units = Units.KILOMETERS) -> Shape:
-    """The shape of a text. units: of a circle's radius on the sphere. Raises InvalidArgument, with the place."""
+    """Parse a shape. `units` are those of a circle's radius on the sphere. Raises: InvalidArgument."""
     if len(text) > WKT_SIZE_MAX:
         raise InvalidArgument(f"the WKT string is longer than WKT_SIZE_MAX ({WKT_SIZE_MAX})")
     if (uri := _GEO_URI.fullmatch(text)) is not None:
