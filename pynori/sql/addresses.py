@@ -104,7 +104,7 @@ class SqlAddress:
         return replace(self, options=self.options | {name: str(locate(self.options[name])) for name in named})
 
     def hide(self, text: str) -> str:
-        """A driver's message without the passwords of this address."""
+        """Return a driver's message with the passwords of this address masked."""
         for secret in filter(None, (self.password, self.options.get("sslpassword"))):
             text = re.sub(rf"(?<!\w){re.escape(secret)}(?!\w)", HIDDEN, text)
         return text
@@ -190,7 +190,7 @@ def _address(kind: Kind, pairs: Iterator[tuple[str, str]]) -> SqlAddress:
         if _plain(written) in names:
             options[name := names[_plain(written)]] = value
         elif not _IGNORED.fullmatch(_plain(written)):
-            # What follows a password may be the rest of it.
+            # Do not show the name. After a password with an unquoted semicolon, it may be the rest of that password.
             shown = "after the password" if name.endswith("password") else f"'{written}'"
             raise InvalidArgument(f"the option {shown} is not supported in a {TITLES[kind]} connection string")
     if "sslmode" in options:

@@ -27,17 +27,18 @@ SQLITE_BUSY_SECONDS = 30
 
 
 def require_driver(kind: Kind) -> None:
-    """Raises: BadRequest, with the command that installs the driver."""
+    """Raise BadRequest, with the command that installs it, if the driver for this kind of database is missing."""
     if kind != "sqlite":
         require_extra(kind, TITLES[kind])
 
 
 def connect(address: SqlAddress, *, own_credentials: bool = False, read_only: bool = False) -> Any:
-    """A DB-API connection of psycopg, PyMySQL or sqlite3. One thread at a time may use it.
+    """Open a DB-API connection with psycopg, PyMySQL or sqlite3. Only one thread at a time may use it.
 
-    own_credentials: PGPASSWORD and ~/.pgpass may be used. For commands; a server's are not its users'.
-    read_only: a SQLite file is neither created nor changed.
-    Raises: SqlFailed, BadRequest for a missing driver.
+    own_credentials: allow PGPASSWORD and ~/.pgpass. This is for the command line. A server must not lend its own
+    credentials to its users' tasks.
+    read_only: neither create nor change a SQLite file.
+    Raises: SqlFailed, or BadRequest if the driver is missing.
     """
     if address.kind == "postgresql":
         return connect_postgresql(address, own_credentials=own_credentials)
@@ -141,7 +142,7 @@ def _connect_mysql(address: SqlAddress) -> Any:
 
 
 def _mysql_tls(options: dict[str, str]) -> dict[str, Any]:
-    """Without arguments PyMySQL prefers TLS. With a context it requires TLS."""
+    """Return PyMySQL's arguments for TLS. Without any it prefers TLS, and with a context it requires TLS."""
     import ssl
 
     mode = options.get("sslmode", "verify-ca" if "sslrootcert" in options else "prefer")

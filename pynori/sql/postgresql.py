@@ -1,7 +1,8 @@
-"""A connection that reads PostgreSQL's values as the server prints them: by query, by COPY, or by replication.
+"""A PostgreSQL connection that returns all values in text form, whether they come by query, COPY or replication.
 
-Printed values lose nothing, are the same in all three ways, and need no Python type. This uses libpq's asynchronous
-calls through psycopg, whose own interface has no replication and cannot be interrupted by another thread.
+The text form loses nothing, is the same in all three cases, and needs no Python type that could round or refuse a
+value. The connection uses libpq's asynchronous calls through psycopg. psycopg's own interface is not enough, because it
+has no replication and cannot be interrupted from another thread.
 """
 
 from __future__ import annotations
@@ -40,7 +41,7 @@ class Interrupted(Exception):
 
 
 class Interrupt:
-    """Ends the waits of sessions, from any thread."""
+    """A flag that any thread can set to make the waits of sessions raise Interrupted."""
 
     def __init__(self) -> None:
         self.is_set = False
@@ -63,7 +64,7 @@ class Interrupt:
 
 
 class Session:
-    """Every call blocks, and raises SqlFailed or Interrupted."""
+    """One connection. Every call blocks, and may raise SqlFailed or Interrupted."""
 
     def __init__(
         self, address: SqlAddress, interrupt: Interrupt | None = None, *, own_credentials: bool = False,
@@ -89,7 +90,10 @@ class Session:
         return self._libpq.server_version // 10_000
 
     def query(self, statement: str, *parameters: str, patient: bool = False) -> list[Cells]:
-        """The rows of the last statement. patient: it may take any time."""
+        """Run SQL, and return the rows of its last statement.
+
+        Unless `patient` is true, it fails if the server is silent for SILENCE_SECONDS.
+        """
         with sql_errors(self.address):
             if parameters:
                 self._libpq.send_query_params(statement.encode(), [each.encode() for each in parameters])
@@ -120,7 +124,10 @@ class Session:
             return Escaping(self._libpq).escape_literal(text.encode()).decode()
 
     def copy(self, statement: str, width: int, rows_max: int, size_bytes_max: int) -> Iterator[list[Cells]]:
-        """The result of a query in pieces, each as a list of columns. Nothing else can be run until its end."""
+        """Run a query with `width` columns through COPY, and yield the result in pieces, each as a list of columns.
+
+        Nothing else can be run on the session until all pieces have been read.
+        """
         with sql_errors(self.address):
             self._libpq.send_query_params(f"COPY ({statement}\n) TO STDOUT".encode(), None)
             self._result(None)
@@ -156,12 +163,16 @@ class Session:
         raise SqlFailed(f"{self.address} has ended the replication stream")
 
     def send(self, message: bytes) -> None:
-        """Into a replication stream."""
+        """Send a message to the server on a replication stream."""
         with sql_errors(self.address):
             self._libpq.put_copy_data(message)
             self._flush()
 
     def _result(self, wait_seconds: float | None) -> PGresult:
+        """Read the results of the statement that was sent, and return the last, or the one that starts a COPY.
+
+        Raises StatementFailed for the first error. If `wait_seconds` is None, it waits without a limit.
+        """
         self._flush()
         last = None
         while last is None or last.status not in _COPYING:

@@ -1,6 +1,7 @@
-"""Turns the values that a `Session` prints into JSON, in the forms that RavenDB's clients read.
+"""Converts PostgreSQL's values from their text form to JSON, in the formats that RavenDB's clients read.
 
-Numbers keep their digits. What has no such form stays the string that PostgreSQL prints, so no value is refused.
+Numbers keep all their digits. A value that has no such format becomes a JSON string of its text, so none is refused.
+`column_types` looks up the converter for each type, and `literals_of` converts in the other direction.
 """
 
 from __future__ import annotations
@@ -55,6 +56,7 @@ def column_types(session: Session, oids: Iterable[int]) -> dict[int, ColumnType]
 
 
 def json_column(to_json: ToJson, cells: Cells) -> list[str]:
+    """Convert the values of one column to JSON. A column whose text is valid JSON already is returned as it is."""
     if None in cells:
         return ["null" if cell is None else to_json(cell) for cell in cells]
     values = cast(list[str], cells)
@@ -71,9 +73,10 @@ def duration_json(microseconds: int) -> str:
 
 
 def literals_of(column_type: ColumnType, text: str) -> list[str]:
-    """Return the values that may have become this JSON, as PostgreSQL reads them. text: without a string's quotes.
+    """Convert a JSON value back to the PostgreSQL literals that it may have come from. Raises: ValueError.
 
-    The bounds of an array, and the infinite dates in one, are lost. Raises: ValueError.
+    `text` is the JSON, without the quotes if it is a string. There can be two results, since an infinite date is
+    converted like the first or last date. The bounds of an array, and infinite dates within one, cannot be recovered.
     """
     if column_type.title == "array":
         return [_array_literal(column_type.name.removeprefix("_"), _decode_with_digits(text))]

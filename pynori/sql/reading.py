@@ -1,4 +1,8 @@
-"""Reads a table or a query of PostgreSQL, MySQL or SQLite as JSON values, in bounded memory and without writing."""
+"""Reads a table or a query of PostgreSQL, MySQL or SQLite as JSON values, in bounded memory and without writing.
+
+A caller gets a `SqlSource` from `open_source`. It calls `columns` once with its statement, and then reads the rows from
+`pieces`.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ _FLOAT = struct.Struct("f")
 
 
 class SqlSource(ABC):
-    """Its methods block, and raise SqlFailed."""
+    """A read-only connection to a SQL database. Its methods block, and raise SqlFailed."""
 
     def __init__(self, address: SqlAddress) -> None:
         self.address = address
@@ -38,14 +42,14 @@ class SqlSource(ABC):
 
     @abstractmethod
     def tables(self) -> list[Table]:
-        """With the views. Those that need their schema to be found have it."""
+        """List the tables and views. A name includes its schema only if it cannot be found without."""
 
     @abstractmethod
     def primary_key(self, table: Table) -> list[str]: ...
 
     @abstractmethod
     def columns(self, statement: str) -> list[tuple[str, str]]:
-        """The name and the type of each. Call it once, before `pieces`."""
+        """Return the name and the type of each column of a statement's result. Call it once, before `pieces`."""
 
     @abstractmethod
     def pieces(self, statement: str) -> Iterator[list[list[str]]]:
@@ -63,7 +67,7 @@ class SqlSource(ABC):
         return found.pop() if len(found) == 1 else None
 
     def select_all(self, table: Table) -> tuple[str, Sequence[str]]:
-        """With the columns of the primary key."""
+        """Return the statement that selects a whole table, and the columns of its primary key."""
         return f"SELECT * FROM {quote_name(self.address.kind, *table)}", self.primary_key(table)
 
     def _spellings(self, table: Table) -> list[str]:
@@ -71,7 +75,7 @@ class SqlSource(ABC):
 
 
 def open_source(address: SqlAddress) -> SqlSource:
-    """It uses the credentials of the user's environment where the address has none."""
+    """Connect to a database. If the address has no credentials, those of the user's environment are used."""
     if address.kind == "postgresql":
         return _PostgreSql(address)
     return _MySql(address) if address.kind == "mysql" else _Sqlite(address)
@@ -133,7 +137,7 @@ class _PostgreSql(SqlSource):
 
 
 class _Cursors(SqlSource):
-    """A driver of DB-API whose cursors fetch rows as they are asked for."""
+    """The base class for MySQL and SQLite, which are read through a DB-API cursor that fetches rows on demand."""
 
     def __init__(self, address: SqlAddress) -> None:
         super().__init__(address)
@@ -185,7 +189,7 @@ class _Sqlite(_Cursors):
 
 
 class _MySql(_Cursors):
-    """Its driver converts nothing: a value is a string, or bytes if its column is binary."""
+    """MySQL. The driver's conversions are turned off, so a value is a string, or bytes if its column is binary."""
 
     def __init__(self, address: SqlAddress) -> None:
         password = address.password or os.environ.get("MYSQL_PWD", "")
@@ -205,7 +209,10 @@ class _MySql(_Cursors):
         return [row[4] for row in sorted(keys, key=lambda row: int(row[3]))]
 
     def select_all(self, table: Table) -> tuple[str, Sequence[str]]:
-        """`*` leaves out invisible columns. It stays, since it fails where the user may not read every column."""
+        """Select the invisible columns too, which `*` leaves out.
+
+        `*` is still used for the others, because it fails if the user may not read every column.
+        """
         name = quote_name("mysql", *table)
         extras = {row[0]: str(row[5]).upper() for row in self._execute(f"SHOW COLUMNS FROM {name}")}
         invisible = [quote_name("mysql", column) for column, extra in extras.items() if "INVISIBLE" in extra]
@@ -226,7 +233,7 @@ class _MySql(_Cursors):
         return [(name, _MYSQL_TITLES.get(kind, kind if kind in _MYSQL else "string")) for name, kind in found]
 
     def close(self) -> None:
-        """The driver would read the rest of a result, from a connection that is closed."""
+        """Close the connection, and keep the driver from trying to read the rest of an unfinished result."""
         if (result := self._connection._result) is not None:
             result.unbuffered_active = False
         super().close()
@@ -259,6 +266,7 @@ def _mysql_columns(cursor: Any) -> list[tuple[str, str]]:
 
 
 def _dynamic(value: str | bytes | int | float) -> str:
+    """Convert a value to JSON by its Python type."""
     if isinstance(value, str):
         return encode_basestring(value)
     if isinstance(value, bytes):
