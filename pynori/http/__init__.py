@@ -1,4 +1,4 @@
-"""The edge: RavenDB's HTTP wire over an asyncio protocol of our own. `listen` puts it on a server."""
+"""The HTTP server, which speaks RavenDB's protocol over its own asyncio protocol. `listen` starts it for a `Server`."""
 
 from pynori.http.connection.listener import Listener, listen
 

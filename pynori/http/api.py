@@ -1,4 +1,4 @@
-"""`docs/http.md` from the table of routes.
+"""Generates the reference page `docs/http.md` from the table of routes and the docstrings of their handlers.
 
 python -m pynori.http.api > docs/http.md
 """
@@ -134,7 +134,7 @@ def describe(routes: Sequence[Route]) -> str:
 
 
 def table(title: str, routes: Sequence[Route]) -> str:
-    """One section."""
+    """Return one section of the page: a heading, and a Markdown table of the routes."""
     sharded = ["sharded"] if routes and routes[0].sharding is not None else []
     headings = ["method", "path", "needs", "body", *sharded, "what it does"]
     rows = [headings, ["---"] * len(headings), *map(cells, routes)]

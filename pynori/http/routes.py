@@ -1,6 +1,11 @@
-"""THE table of routes: one row each, sorted by path. Paths and shapes are RavenDB's, and our own few beside them.
+"""The table of all HTTP routes, one row each, sorted by path.
 
-From it come the router, docs/http.md and the list at `/debug/routes`. `request.Route` says what the columns mean.
+Most paths and JSON shapes are RavenDB's, and a few are Pynori's own. The router, docs/http.md and the list at
+`/debug/routes` are all built from this table.
+
+A row gives the method, the path, the handler and the required permission; see `Route` in `core/request.py`. `whole`
+makes a route whose body is collected and parsed as JSON, and `raw` one whose handler decodes the collected body itself.
+`audited` puts the requests of a route into the audit log.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Client certificates: who a caller is, and what a caller may do with certificates and backups."""
+"""Identifies callers by certificate or token, and decides what they may do with certificates and backups."""

@@ -1,7 +1,7 @@
-"""Who may send a database's backups where.
+"""Decides which destinations a caller may choose for a database's backups.
 
-The server writes with its own rights, and reaches hosts that the caller may not. So a destination is an operator's
-choice, except the folder that Backup.LocalRootPath gives each database.
+The server writes a backup with its own rights, and can reach hosts that the caller cannot. Only an operator may
+therefore choose a destination. The exception is the database's own folder under Backup.LocalRootPath.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ from pynori.server.tasks.backups.definition import Configuration
 
 
 async def admit_backup(request: Request, configuration: Configuration, record: Mapping[str, Any] | None) -> None:
-    """record: None for all databases. Raises: Forbidden, BadRequest."""
+    """Check that the caller may use this backup configuration, and that it is valid. Raises: Forbidden, BadRequest.
+
+    `record` is the database's record, or None for a server-wide backup of all databases.
+    """
     places, is_encrypted = request.server.backups.places, bool(record and records.is_encrypted(record))
     if record is None or not await asyncio.to_thread(places.is_own, configuration, plain_name(record["DatabaseName"])):
         request.require(Permission.OPERATOR, "a backup outside the database's folder in Backup.LocalRootPath")
@@ -38,6 +41,9 @@ async def admit_backup(request: Request, configuration: Configuration, record: M
 
 
 def admit_steering(request: Request, task: Mapping[str, Any]) -> None:
-    """Raises: Forbidden. Many backups by hand would push the operator's older ones out, and a delay stops them."""
+    """Raise Forbidden if a caller who is not an operator starts or delays a server-wide backup.
+
+    Many manual backups would push the operator's older ones out, and a delay would stop the backups.
+    """
     if task.get(ORIGIN):
         request.require(Permission.OPERATOR, "starting or delaying a server-wide backup")

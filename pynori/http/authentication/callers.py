@@ -1,6 +1,7 @@
-"""Who the holder of a certificate is to a secured server.
+"""Finds the caller and the permissions that belong to a client certificate.
 
-The first that fits decides: a node's certificate, one that the settings name, a registered one, the renewal of one.
+The first of these that matches decides: a node's certificate, a well-known one that the settings name, a registered
+one, or a renewal of a registered one. A renewal is another certificate with the same key and the same issuer.
 """
 
 from __future__ import annotations

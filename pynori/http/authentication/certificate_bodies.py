@@ -1,4 +1,4 @@
-"""The JSON of client certificates: what an administrator sends, and what clients read. Checks raise InvalidArgument."""
+"""Parses and builds the JSON that describes client certificates. Invalid input raises InvalidArgument."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ DOTNET_PERMISSIONS = re.compile(rb',"Permissions":\{(?:%b,?)+\}\}$' % DOTNET_PAI
 
 
 def definition_of(request: Request) -> dict[str, Any]:
-    """The body with checked types. Names may have any letter case; one that stands twice is refused."""
+    """Return the request's body with its types checked. Names are case-insensitive, and duplicates are refused."""
     request.body = DOTNET_PERMISSIONS.sub(lambda found: DOTNET_PAIR.sub(rb"\1:\2", found[0]), request.body)
     given = request.json_object()
-    json.loads(request.body, object_pairs_hook=_refuse_repeated)  # msgspec keeps the last one without a word
+    json.loads(request.body, object_pairs_hook=_refuse_repeated)  # msgspec silently keeps the last duplicate
     spellings = {name.lower(): name for name in (*FIELD_TYPES, *MISSING_FEATURES)}
     definition = typed({spellings.get(name.lower(), name): value for name, value in given.items()}, **FIELD_TYPES)
     for name, feature in MISSING_FEATURES.items():

@@ -1,4 +1,4 @@
-"""The cluster's client certificates, as one caller may read and change them."""
+"""Lists, generates, registers, edits and deletes the cluster's client certificates on behalf of one request."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ FIXED = (
 
 
 class Registry:
-    """Changes raise InvalidArgument, and Forbidden when an operator touches a cluster admin."""
+    """The registered certificates, as one request's caller may use them.
+
+    A change raises InvalidArgument if it is invalid, and Forbidden if an operator tries it on a cluster admin.
+    """
 
     def __init__(self, request: Request) -> None:
         assert request.server.tls is not None
@@ -111,7 +114,7 @@ class Registry:
             self._request.note(thumbprint=thumbprint, registered=False)
 
     def _check(self, certificate: Certificate, rights: Rights | None) -> None:
-        """Refuse a change that would have no effect, or would lock the caller out. rights: None removes all."""
+        """Refuse a change that would have no effect, or would lock the caller out. `rights` is None for a deletion."""
         self._request.note(thumbprint=certificate.thumbprint, rights=rights)
         left = Permission.NONE if rights is None or rights.disabled else CLEARANCES[rights.clearance]
         if left < Permission.CLUSTER_ADMIN and fixed_rights(self._server, certificate):

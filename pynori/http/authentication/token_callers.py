@@ -1,4 +1,4 @@
-"""Who the bearer of a token is, and the limit on failed attempts."""
+"""Finds the caller that belongs to an API token, and limits the failed attempts of each client."""
 
 from __future__ import annotations
 

@@ -1,7 +1,11 @@
-"""Has the cluster agree on a transaction that depends on the documents as their instances have them.
+"""Commits a cluster-wide transaction whose validity depends on the documents that the instances have stored.
 
-Each instance checks its documents and gives a `Basis`. The cluster refuses the transaction if another one has outdated
-a basis, and the instances then check again. `server/parts/holds.py` has the invariant.
+The cluster's state does not contain the documents, so an instance of each affected shard checks them first. It reports
+a `Basis`: the ids, and the raft index as of which it has checked them. The cluster refuses the transaction if a later
+transaction has written one of those documents, and the instances then check again.
+
+A *hold* is an instance's lock on the checked documents, which lasts until the transaction is applied or given up. A
+*share* is the part of the commands that belongs to one shard. `server/parts/holds.py` states the invariant.
 """
 
 from __future__ import annotations
@@ -39,11 +43,14 @@ END_HOLD_CALL: Final = "end hold"
 DELETED_CALL: Final = "deleted cluster-wide"
 
 Propose = Callable[[Sequence[Basis]], Awaitable[int]]  # gives the raft index of the transaction
-MakeBatch = Callable[[Sequence[int]], Batch]  # of the commands at some positions
+MakeBatch = Callable[[Sequence[int]], Batch]  # builds a batch of the commands at the given positions
 
 
 async def is_supported(state: ClusterState) -> bool:
-    """Return whether all nodes know transactions with bases. One that is down counts with the level it last told."""
+    """Return whether all nodes support transactions with bases.
+
+    A node that is down counts with the feature level that it last reported.
+    """
     return state.were_all_upgraded(Feature.CHECKED_TRANSACTIONS) or await state.supports(Feature.CHECKED_TRANSACTIONS)
 
 
@@ -59,7 +66,7 @@ class Agreement:
     """The steps of one transaction, at the instance that has received it."""
 
     def __init__(self, server: Server, opened: OpenDatabase, is_long: bool) -> None:
-        """is_long: work on all commands belongs in a thread."""
+        """Set `is_long` for a large transaction, so that work on all of its commands runs in a thread."""
         self._server = server
         self._opened = opened
         self._is_long = is_long
@@ -85,7 +92,7 @@ class Agreement:
         raise _outdated_too_often()
 
     async def hold(self, ids: Sequence[str], make_batch: MakeBatch) -> list[Basis]:
-        """Have the instances check and hold the documents, one after the other so that none waits in a circle."""
+        """Have the instances check and lock the documents, in the order of the shards to avoid deadlocks."""
         self._hold_id = self._server.rand.random_bytes(16).hex()
         bases = []
         try:
@@ -107,7 +114,10 @@ class Agreement:
         return await self._call(shard, HOLD_CALL, self._hold_id, index, part)
 
     async def end_holds(self, index: int) -> None:
-        """End the holds for a transaction with this raft index, or 0 for none. One that fails ends by itself."""
+        """Release the holds. `index` is the transaction's raft index, or 0 if it was not committed.
+
+        Failures are ignored, because a hold also ends by itself.
+        """
 
         async def end_at(holder: Instance | None) -> None:
             with suppress(PynoriError):

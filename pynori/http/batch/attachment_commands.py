@@ -17,7 +17,7 @@ from pynori.server.base.bodies import not_supported
 
 
 def with_final_vectors(shapes: Iterable[dict[str, Any]], results: Sequence[Any]) -> Iterator[dict[str, Any]]:
-    """The results of a batch, where each change vector of a document is the one that it has when the batch ends.
+    """Yield the response's entries, with each `DocumentChangeVector` set to its value at the end of the batch.
 
     A session keeps that vector for its next save, and a later command of the batch may have replaced it.
     """
@@ -33,7 +33,7 @@ def with_final_vectors(shapes: Iterable[dict[str, Any]], results: Sequence[Any])
 
 
 class AttachmentCommand(Extending):
-    """What all of them have in common."""
+    """The base class of the attachment commands."""
 
     tally: ClassVar[str] = "AttachmentsProcessed"
 
@@ -59,7 +59,7 @@ class PutAttachment(AttachmentCommand, tag="AttachmentPUT", dict=True):
             raise not_supported("RemoteParameters", "attachments in remote storage")
 
     def take(self, upload: Upload) -> None:
-        """Give the command its content. That is no field, so no client can state it."""
+        """Attach the uploaded content. It is kept outside the struct's fields, so that no client can set it in JSON."""
         vars(self)["upload"] = upload
 
     def extension(self) -> ExtensionCommand:
@@ -100,7 +100,7 @@ class Copying(AttachmentCommand):
 
 
 class CopyAttachment(Copying, tag="AttachmentCOPY"):
-    """Give a content one more name, which must be free."""
+    """Copy an attachment to a name that is not in use yet."""
 
     def answer(self, result: CommandResult) -> dict[str, Any]:
         return self.written(self.destination_id, result)
@@ -112,14 +112,14 @@ class MoveAttachment(Copying, tag="AttachmentMOVE"):
     is_prepared: ClassVar[bool] = True  # only a prepared command may have two steps
 
     def add(self, batch: Batch) -> None:
-        """Refuse it: a bulk insert takes one step for a command."""
+        """Refuse the command, because a bulk insert accepts only commands of one step."""
         BatchCommand.add(self, batch)
 
     def steps(self) -> Sequence[ExtensionCommand]:
         return self.extension(), delete_attachment(self.needed_id(), self.name)
 
     def answer(self, result: Sequence[CommandResult]) -> dict[str, Any]:
-        """result: of both steps."""
+        """Return the command's entry in the response. `result` has the results of the copy and of the deletion."""
         copied, deleted = result
         return self.written(self.id, copied) | {
             "Name": self.name,

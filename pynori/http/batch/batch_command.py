@@ -1,10 +1,14 @@
-"""The base of the commands in batches. `commands.py` has their table.
+"""The base classes of the commands in a batch. `commands.py` has the table of commands.
 
-A class has a method for each place where its command may stand. Elsewhere the command is refused by its name:
+A command is a msgspec struct that is decoded from the request's JSON. It can be executed in three ways, and its class
+overrides the method of each way that it supports. The base methods refuse the command.
 
-- `add`: in a batch and in a bulk insert, as the writer takes it;
-- `steps`: in a batch that has patches, whose commands are prepared one over the other;
-- `propose`: in a batch on which the whole cluster agrees.
+- `add` appends it to a batch of the engine's writer. Simple batches and bulk inserts use this.
+- `steps` returns commands for `Database.prepare`, where each sees the effects of the earlier ones. A batch with patches
+  uses this.
+- `propose` adds it to a cluster-wide transaction.
+
+A command's `answer` method builds its entry in the response.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ class ScriptBody(msgspec.Struct):
     Values: msgspec.Raw = NULL
 
     def as_script(self) -> PatchScript:
-        """Raises InvalidArgument, InvalidJson."""
+        """Validate the script and its arguments, and return them. Raises: InvalidArgument, InvalidJson."""
         if not self.Script or self.Script.isspace():
             raise InvalidArgument("a patch must have a 'Script'")
         values = bytes_of(self.Values)
@@ -60,9 +64,9 @@ def raw(document: bytes | None) -> msgspec.Raw:
 
 
 class BatchCommand(msgspec.Struct, tag_field="Type", rename="pascal"):
-    """What all kinds have in common. Fields that a kind does not have are passed over."""
+    """The base class of all commands. JSON fields that a command does not declare are ignored."""
 
-    is_prepared: ClassVar[bool] = False  # what it writes depends on what is stored: a batch takes its `steps`
+    is_prepared: ClassVar[bool] = False  # true if its writes depend on what is stored, so that it needs `steps`
 
     id: str | None = None
     change_vector: str | None = None  # that the document must have; "": it must not exist
@@ -91,13 +95,13 @@ class BatchCommand(msgspec.Struct, tag_field="Type", rename="pascal"):
 
 
 class Extending(BatchCommand):
-    """A command that changes something that a document carries, and is one command of the writer."""
+    """A command that changes a document's attachments, counters or time series, as one command of the writer."""
 
     tally: ClassVar[str]  # the number in the progress of a bulk insert that counts it
 
     @abstractmethod
     def extension(self) -> ExtensionCommand:
-        """Raises: BadRequest."""
+        """Return the command for the writer. Raises: BadRequest."""
 
     def tally_count(self) -> int:
         return 1

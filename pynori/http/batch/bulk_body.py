@@ -1,7 +1,9 @@
-"""The body of a bulk insert: an array of commands, in which raw bytes follow each AttachmentPUT.
+"""Splits the body of a bulk insert into JSON text and the contents of attachments.
 
-No reader of JSON may see those bytes. So once the word AttachmentPUT has passed, a piece ends at each closing brace,
-until its command is complete. A body without the word goes through as it comes.
+The body is a JSON array of commands, except that the raw bytes of an attachment follow each AttachmentPUT command. The
+JSON parser must not see those bytes. So once the *mark* `"AttachmentPUT"` has appeared, the text is handed out only up
+to the next closing brace at a time, until that command is complete. The caller then reads the attachment with
+`content`. A body without the mark is passed through as it arrives.
 """
 
 from __future__ import annotations
@@ -29,7 +31,10 @@ class BulkBody:
         return self._offset == len(self._data) and not self._stream.buffered
 
     async def text(self, is_between: bool) -> bytes:
-        """The next piece; b"" at the end. is_between: no command is open. Raises: BadRequest."""
+        """Return the next piece of JSON text, or b"" at the end. Raises: BadRequest.
+
+        `is_between` says that the caller's parser is between two commands.
+        """
         await self._fill()
         data, start = self._data, self._offset
         if self.is_marked and not is_between:
@@ -45,7 +50,7 @@ class BulkBody:
         return piece
 
     async def content(self, size_bytes: int) -> AsyncIterator[bytes]:
-        """The next bytes as they are. Raises: BadRequest."""
+        """Yield the next `size_bytes` bytes, which are the content of an attachment. Raises: BadRequest."""
         while size_bytes:
             await self._fill()
             piece = self._data[self._offset : self._offset + size_bytes]

@@ -1,4 +1,7 @@
-"""Reads the body of a batch into the commands of `commands.py`. A long one is read in steps."""
+"""Parses the JSON body of a batch into the commands of `commands.py`.
+
+A long body is decoded a few commands at a time, so that the decoding thread does not hold the GIL for long.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ class CommandList(msgspec.Struct, rename="pascal"):
 
 
 class NameList(msgspec.Struct, rename="pascal"):
-    """The names of a batch's commands."""
+    """A batch of which only the `Type` of each command is decoded, to report an unknown type."""
 
     commands: list[Named]
 
@@ -46,7 +49,10 @@ decode_names = msgspec.json.Decoder(NameList).decode
 
 
 def decode_in_steps(body: bytes) -> CommandList | None:
-    """A long body, some commands at a time. None: it is short, wrong, or does not begin with its commands."""
+    """Decode a long body a few commands at a time.
+
+    Return None if the body is short, is invalid or does not begin with its commands. The caller then decodes it whole.
+    """
     opening = OPENING.match(body)
     if opening is None or len(body) <= LOOP_BODY_SIZE_BYTES_MAX:
         return None

@@ -1,7 +1,8 @@
-"""THE table of commands in batches: one class each, with its name in `Type`, its fields, and what the server does.
+"""The table of the commands that a batch may contain, with one class for each value of the JSON field `Type`.
 
-A new kind of command is one class, named in `AnyCommand`. Documents go to the engine's parser as they came: no byte is
-read by two parsers that could disagree.
+`batch_command.py` explains the methods. To add a command, write its class and list it in `AnyCommand`.
+
+Documents stay raw JSON here and go to the engine's parser unchanged, so that two parsers cannot disagree about them.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ class Delete(BatchCommand, tag="DELETE"):
         return (DeleteCommand(self.single_id(), self.change_vector),)
 
     def single_id(self) -> str:
-        """The id of the one document that is meant. Raises: BadRequest where none can be deleted by prefix."""
+        """Return the id of the document to delete. Raises BadRequest for a deletion by prefix."""
         if self.id_prefixed:
             raise BadRequest("a DELETE command with 'IdPrefixed' is not allowed in this request")
         return self.needed_id()
@@ -183,7 +184,7 @@ class PatchByJson(Patching, tag="JsonPatch"):
 
 
 class CheckReads(BatchCommand, tag="BatchTrackChanges"):
-    """Refuse the batch if a document that the session has read is another one by now."""
+    """Refuse the batch if a document that the session has read has changed since."""
 
     is_prepared: ClassVar[bool] = True
 
@@ -194,7 +195,7 @@ class CheckReads(BatchCommand, tag="BatchTrackChanges"):
         return [CheckCommand(id, vector) for id, vector in self.tracked_entities.items() if vector is not None]
 
     def answer(self, result: Sequence[CommandResult]) -> dict[str, Any]:
-        """result: of all its checks."""
+        """Return the command's entry in the response. `result` has the results of all its checks."""
         return {"Type": self.kind, "Result": len(result)}
 
 
@@ -212,12 +213,12 @@ class ForceRevision(BatchCommand, tag="ForceRevisionCreation"):
 
 
 class ValueCommand(BatchCommand):
-    """What the two kinds have in common that change a compare-exchange value if its index is still `Index`."""
+    """The base class of the commands that change a compare-exchange value if its index is still `Index`."""
 
     index: int | None = None
 
     def answer(self, result: int) -> dict[str, Any]:
-        """result: the raft index of the change."""
+        """Return the command's entry in the response. `result` is the raft index of the change."""
         return {"Type": self.kind, "Key": self.id, "Index": result}
 
 
@@ -254,13 +255,13 @@ KINDS = frozenset(str(each.__struct_config__.tag) for each in get_args(BulkComma
 
 
 class Named(msgspec.Struct):
-    """The name of a command of any kind."""
+    """A command of any kind, of which only `Type` is decoded."""
 
     kind: Any = msgspec.field(default=None, name="Type")
 
 
 def check_kinds(commands: Sequence[Named]) -> None:
-    """Refuse the first kind that is not in the table by its name. Raises: UnknownCommand, BadRequest."""
+    """Raise UnknownCommand or BadRequest for the first command whose `Type` is unknown or missing."""
     for each in commands:
         if each.kind is None:
             raise BadRequest("a command must have a 'Type'")
@@ -275,7 +276,7 @@ class Metadata(msgspec.Struct):
 
 
 class Loaded(msgspec.Struct):
-    """The metadata of a document."""
+    """A document of which only the metadata is decoded."""
 
     metadata: Metadata = msgspec.field(default_factory=Metadata, name="@metadata")
 

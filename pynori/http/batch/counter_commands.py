@@ -87,7 +87,8 @@ class ChangeCounters(Extending, tag="Counters"):
         return len(self.sent().operations)
 
     def answer(self, result: CommandResult) -> dict[str, Any]:
-        # A session takes this vector for its copy of the document, so it gets none that another writer has made.
+        # A session adopts this vector for its copy of the document. It is therefore sent only if this command has
+        # changed the document. Otherwise it could be the vector of another writer's change.
         document_vector = result.change_vector if changed_names(result) else None
         counters = [each for each in answered_counters(result) if each is not None]
         return {

@@ -1,6 +1,8 @@
-"""Reads and answers what sessions save natively: puts, deletes, simple patches, increments, appends.
+"""The fast path for batches: native code parses the body and writes the response.
 
-The writer applies such patches itself. Every other body, and every wrong one, is left to the table of `commands.py`.
+It covers what sessions usually save: puts, deletes, simple patches, counter increments and appends to time series. The
+engine's writer applies such patches itself. For any other body, and for an invalid one, the functions here return None,
+and the general parser in `command_list.py` takes over.
 """
 
 from __future__ import annotations
@@ -31,6 +33,7 @@ def read_save(body: bytes, separator: str = "/") -> Save | None:
 
 
 def _steps_of(source: bytes) -> ScriptSteps | None:
+    """Compile a patch script into steps for the engine's writer. Return None unless it is short and simple."""
     return _short_steps_of(source) if len(source) <= SCRIPT_SHORT_SOURCE_SIZE_MAX else None
 
 

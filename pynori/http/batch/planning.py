@@ -1,4 +1,7 @@
-"""Prepares a batch that has been read: decides its kind, and turns it into a `Plan` for the database.
+"""Classifies a parsed batch, and turns it into a `Plan`: the writes, and the function that builds the response.
+
+A *receipt* is stored together with a batch that has a request id, and holds its results. If the client sends the batch
+again, `repeat_response` builds the response from the receipt.
 
 Nothing here writes or waits, so any thread may call it.
 """
@@ -38,7 +41,7 @@ class BatchKind(Enum):
 
 
 class ParsedBatch(msgspec.Struct, frozen=True):
-    """The commands of a body, and what decides their way."""
+    """The commands of a body, and the facts that decide how they are written."""
 
     commands: list[AnyCommand]
     kind: BatchKind

@@ -1,4 +1,4 @@
-"""Lists the documents that a deletion by prefix will take: stored ones, and those that the batch names before it."""
+"""Lists the documents that a deletion by prefix covers: stored ones, and those named earlier in the batch."""
 
 from __future__ import annotations
 
@@ -12,20 +12,27 @@ from pynori.documents.view import key
 from pynori.http.batch.batch_command import BatchCommand
 from pynori.limits import BATCH_COMMANDS_MAX
 
-RUN_KEYS_MAX = 16_384  # a merge holds the GIL
+RUN_KEYS_MAX = 16_384  # Longer runs are not merged, because a merge holds the GIL.
 
 
 class NamedIds:
-    """The ids in the commands of a batch, for searches by prefix."""
+    """An index of the ids in a batch's commands, for searches by prefix.
+
+    The ids are added as the searches advance through the batch. They are kept in sorted runs, and two runs of equal
+    length are merged, so that many deletions by prefix do not each scan the whole batch.
+    """
 
     def __init__(self, commands: Sequence[BatchCommand]) -> None:
         self._commands = commands
-        self._seen = 0  # commands
+        self._seen = 0  # the number of commands that have been indexed
         self._ids: dict[bytes, tuple[int, str]] = {}  # by key: its first position, and its last spelling
         self._runs: list[list[bytes]] = []  # of sorted keys; two of one length are merged
 
     def before(self, position: int, prefix: str) -> list[str]:
-        """Those with a prefix, in the order of the batch. Positions must not decrease from call to call."""
+        """Return the ids with a prefix that the commands before `position` name, in the order of the batch.
+
+        `position` must not decrease from one call to the next.
+        """
         for index in range(self._seen, position):
             if id := self._commands[index].id:
                 self._add(index, id)
@@ -44,7 +51,7 @@ class NamedIds:
 
 
 def prefix_deletion(database: Database, prefix: str, named: NamedIds, position: int) -> DeletePrefixCommand:
-    """position: of the deletion in its batch. Raises what the engine raises."""
+    """Return the command for the deletion by prefix at `position` in its batch. Raises what the engine raises."""
     with closing(database.snapshot()) as snapshot:
         ids = [head.id for head in iter(snapshot.by_prefix(prefix, count=BATCH_COMMANDS_MAX + 1).next_head, None)]
     ids += named.before(position, prefix)

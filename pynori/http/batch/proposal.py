@@ -1,4 +1,9 @@
-"""A batch that the whole cluster has to agree on, as it is put together command by command."""
+"""Builds a cluster-wide transaction, command by command, before it is proposed to the cluster.
+
+A document that is written cluster-wide has an *atomic guard*: a compare-exchange value whose index changes with each
+such write. That index is also part of the document's change vector. The proposal states the index that the client has
+seen, and the cluster refuses the transaction if the guard has a different one.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +18,11 @@ from pynori.runtime.system.rand import Rand, guid
 
 
 class Proposal:
-    """Documents and compare-exchange values to change, all or nothing.
+    """The documents and compare-exchange values that one transaction changes atomically.
 
-    transactions_id: under which the database's cluster-wide transactions stand in change vectors.
-    restored_guard: gives the index of the guard that a restore has made for an id, or 0.
-    separator: like a slash, it marks an id as incomplete.
+    `transactions_id` is the id under which the database's cluster-wide transactions appear in change vectors.
+    `restored_guard` returns the index of the guard that a restore has created for an id, or 0. An id that ends with
+    `separator` is incomplete, like one that ends with a slash.
     """
 
     def __init__(
@@ -35,11 +40,11 @@ class Proposal:
         self._transactions_id = transactions_id
         self._rand = rand
         self._separator = separator
-        # It is never written. It serves to refuse what no instance could or should apply, before the cluster agrees.
+        # This batch is never written. Adding each command to it catches invalid ones before the cluster agrees.
         self.trial = database.batch()
 
     def put(self, id: str, document: bytes, seen: Sequence[str | None]) -> None:
-        """Write a document; "": the server makes its id. seen: change vectors that the client knows of it."""
+        """Add the write of a document. An empty id gets a GUID. `seen` has the change vectors that the client sent."""
         check_id(id)
         if id.endswith(self._separator) and not any(seen):  # with a change vector, it names a stored document
             raise incomplete_id(id, self._separator)
@@ -48,7 +53,7 @@ class Proposal:
         self.documents.append({"id": id, "document": document.decode(), "guard": self._guard_index(id, seen)})
 
     def delete(self, id: str, seen: Sequence[str | None]) -> None:
-        """Delete a document; whatever its version, when the client names none."""
+        """Add the deletion of a document. If the client sent no change vector, any version is deleted."""
         check_id(id)
         self.trial.delete(id)
         guard = None if all(vector is None for vector in seen) else self._guard_index(id, seen)
@@ -65,7 +70,7 @@ class Proposal:
         self.values.append({"key": key, "index": index, "value": None})
 
     def _guard_index(self, id: str, seen: Iterable[str | None]) -> int:
-        """The index at which the client saw the guard of the document: a change vector has it. 0: it saw none."""
+        """Return the index of the document's guard according to the client's change vectors, or 0 if it saw none."""
         vector = ", ".join(filter(None, seen))
         if not vector:
             return 0

@@ -22,14 +22,14 @@ class SentEntry(Entry, rename={"time": "Timestamp", "values": "Values", "tag": "
 
 
 class SentRange(msgspec.Struct, rename={"low": "From", "high": "To"}, forbid_unknown_fields=True):
-    """A misspelt end is refused: as an open one it would delete too much."""
+    """A range of time to delete. Unknown fields are refused, because a misspelt bound would leave the range open."""
 
     low: str | None = None
     high: str | None = None
 
 
 class SeriesOperation(msgspec.Struct, rename="pascal", forbid_unknown_fields=True):
-    """Deletions come first."""
+    """The changes to one time series. Deletions are applied before increments and appends."""
 
     name: str
     appends: msgspec.Raw = msgspec.Raw(b"null")
@@ -56,7 +56,7 @@ class SeriesCommand(Extending):
 
 
 class Operating(SeriesCommand, kw_only=True):
-    """What the two commands have in common that carry an operation."""
+    """The base class of the two commands that carry a `SeriesOperation`."""
 
     time_series: SeriesOperation
 
@@ -99,7 +99,7 @@ class AppendArrays(SeriesCommand, tag="TimeSeriesArrays", kw_only=True):
 
 
 class BulkEntries(msgspec.Struct, rename="pascal"):
-    """An entry is an array: its time, the number of its values, the values, and perhaps a tag."""
+    """The entries of a bulk insert. Each is an array: its time, the number of values, the values, an optional tag."""
 
     name: str
     time_format: Literal["UnixTimeInMs"] | None = None  # None: ticks, as .NET counts them

@@ -1,6 +1,7 @@
-"""Leads a connection's requests through the gate of their database.
+"""Applies a database's limits on connections and concurrent requests.
 
-A connection counts for the database that it has asked last. Who may not use a database takes none of its places.
+A database with such limits has a `Gate`, which does the counting. A connection counts for the database of its latest
+request. A caller who has no permission for a database is not counted, and so cannot use up its limits.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ KILL_PATH = "/kill"
 
 
 class Admission:
-    """Of one connection."""
+    """Remembers which database's gate counts one connection."""
 
     __slots__ = ("_gate",)
 
@@ -29,7 +30,10 @@ class Admission:
     def enter(
         self, gates: Mapping[str, Gate], client: Client, transport: asyncio.BaseTransport, request: Request
     ) -> None:
-        """Count a request and its connection; twice does no harm. Raises: Overloaded."""
+        """Count a request and its connection at the gate of its database, or raise Overloaded.
+
+        Calling this twice for the same request does no harm.
+        """
         route = request.route
         if not request.database_name or not request.may(max(route.permission, Permission.READ)):
             return
@@ -46,5 +50,5 @@ class Admission:
         except Overloaded:
             request.keep_alive = False
             raise
-        if not route.path.endswith(KILL_PATH):  # it frees a place
+        if not route.path.endswith(KILL_PATH):  # a request that kills another one must pass even at the limit
             gate.begin(client)

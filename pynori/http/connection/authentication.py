@@ -1,10 +1,14 @@
-"""The door of a secured address: it lets in the holders of known certificates, and follows what they may do.
+"""Authenticates the connections of a TLS address by their client certificates, and keeps their permissions current.
 
-A connection begins as an `Arrival`. Only one with a known certificate becomes a `Connection`. Any other gets one fixed
-answer, and nothing that it sends is parsed. The door looks at all open connections again when the certificates change,
-and every second for those that expire. It also keeps those that have left HTTP: WebSockets and channels.
+Each secured listener has one `Door`. After the TLS handshake, a connection is an `Arrival`. If its certificate is
+known, the door hands its transport to a real `Connection`. Otherwise it is a *stranger*: it gets one fixed error
+response, and nothing that it sends is parsed.
 
-Once a token has been created, a connection without any certificate is passed on instead: see `token_protocol.py`.
+The door reviews all open connections when the certificates change, and checks every second for certificates that have
+expired. It aborts ("cuts") a connection that has lost its rights. That includes connections that have left HTTP, which
+are WebSockets and the channels between nodes.
+
+Once a token has been created, a connection without any certificate is not refused but passed on to `token_protocol.py`.
 """
 
 from __future__ import annotations
@@ -37,7 +41,7 @@ class Connection(Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None: ...
 
     def change_caller(self, caller: Caller) -> bool:
-        """False: the connection cannot go on with these permissions."""
+        """Apply new permissions. Return False if the connection cannot continue with them."""
 
 
 @dataclass(slots=True)
@@ -53,7 +57,10 @@ class Holder:
 
 
 class Door:
-    """connect: makes the protocol of a known caller. answer: the last bytes for anybody else."""
+    """Admits the connections that have a known certificate, and tracks them by certificate.
+
+    `connect` creates the protocol for a known caller. `answer` returns the bytes that a refused connection gets.
+    """
 
     def __init__(
         self,
@@ -104,6 +111,7 @@ class Door:
             self._review(holder)
 
     def record(self, budget: str, /, **fields: str) -> None:
+        """Write a connection's event to the audit log. `budget` is the name under which such lines are rate-limited."""
         if self.server.audit is not None:
             self.server.audit.write_frequent("connection", budget, **fields)
 
@@ -114,7 +122,10 @@ class Door:
             stranger.cut()
 
     async def _note_renewal(self, caller: Caller) -> None:
-        """Let an operator name the registration by this thumbprint too. After a failure, a later visit tries again."""
+        """Add a renewed certificate's thumbprint to its registration, so that an operator can refer to it by that.
+
+        If this fails, a later connection tries again.
+        """
         with suppress(PynoriError):
             await self.server.state.certificates.note_renewal(caller.id, caller.thumbprint)
 
@@ -182,7 +193,7 @@ class Arrival(asyncio.Protocol):
                 self._catching_up = loop.create_task(self._try_again())
 
     async def _try_again(self) -> None:
-        """Another node may have registered the certificate a moment ago."""
+        """Catch up with the cluster and check the certificate again, since another node may just have registered it."""
         with suppress(PynoriError, TimeoutError):
             async with asyncio.timeout(limits.STRANGER_CATCH_UP_MS / 1_000):
                 await self._door.server.state.driver.read_barrier()
@@ -207,7 +218,11 @@ class Arrival(asyncio.Protocol):
         self._answer = self._door.answer(refusal)
 
     def data_received(self, data: bytes) -> None:
-        """Clients drop an answer that comes before their request. After it, the transport discards what arrives."""
+        """Send the refusal in reply to the first bytes, or keep the bytes while the decision is pending.
+
+        The refusal is not sent earlier, because clients drop a response that comes before their request. After it, the
+        transport discards whatever arrives.
+        """
         if self._answer:
             self._transport.write(self._answer)
             self._transport.write_eof()

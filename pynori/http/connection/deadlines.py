@@ -1,4 +1,8 @@
-"""Deadlines of a connection, looked at with every tick: slow heads, slow bodies, silence, answers nobody reads."""
+"""Enforces the timeouts of a connection: for slow heads, slow bodies, idleness, and responses that nobody reads.
+
+Connections have no timers of their own. The listener calls `check_time` for each of them at every tick. The *window* is
+the period since `window_at`, over which the time of a head or the rate of a body is measured.
+"""
 
 from __future__ import annotations
 
@@ -31,12 +35,13 @@ class ListenerLimits:
     tick_s: float = TICK_S
     budget_bytes: int | None = None  # for bodies, and as much for answers; None: a part of the server's memory
     budget_wait_ms: int = BUDGET_WAIT_MS_MAX
-    # Whether the native transport serves plain connections. A simulation needs the loop's own. The name is released.
+    # Whether the native transport serves plain connections. A simulation needs the event loop's own.
+    # The field keeps this name because it has been released.
     has_rounds: bool = True
 
 
 def check_time(connection: Connection, limits: ListenerLimits, now: float) -> None:
-    """End what takes longer than its limit; now: seconds of the loop's clock."""
+    """Reject the request or close the connection if it has exceeded a timeout. `now` is the loop's time in seconds."""
     connection.release_held()
     if connection.closing or connection.write_paused:
         check_delivery(connection, limits, now)
@@ -60,7 +65,10 @@ def check_time(connection: Connection, limits: ListenerLimits, now: float) -> No
 
 
 def check_delivery(connection: Connection, limits: ListenerLimits, now: float) -> None:
-    """A client that reads slowly is not silent, and the time to linger begins when it has its whole response."""
+    """Extend the deadlines of a connection whose client is still receiving its response.
+
+    A client that reads slowly does not count as idle. The time to linger starts when it has the whole response.
+    """
     delivery = None if connection.transport is None else measure_delivery(connection.transport)
     if delivery is None:
         return
@@ -72,6 +80,7 @@ def check_delivery(connection: Connection, limits: ListenerLimits, now: float) -
 
 
 def check_body(connection: Connection, limits: ListenerLimits, now: float, silent: bool) -> None:
+    """Reject a request whose body arrives too slowly, or has waited too long for the memory budget."""
     elapsed = now - connection.window_at
     claim = connection.request.claim if connection.request is not None and connection.buffer is not None else None
     if claim is not None and claim.is_waiting and now - connection.paused_at > claim.budget.wait_ms / 1_000:

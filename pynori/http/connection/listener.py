@@ -1,12 +1,15 @@
-"""The HTTP address: accepts connections, keeps their number and their time in bounds, and drains them at the end.
+"""The HTTP listener, which accepts connections, limits their number and their time, and drains them at shutdown.
 
     listener = await listen(server, Address.parse("http://127.0.0.1:8080"))
     ...
     await listener.drain(grace_seconds=10)
     listener.close()
 
-One tick for all connections looks at their deadlines; a connection has no timer of its own. The tick also renews the
-Date line of the prepared answer heads.
+A connection has no timer of its own. One periodic tick checks the deadlines of all connections, and renews the Date
+line in the cached response heads.
+
+Each connection takes a *place* in the server's budget of open files. When none is free, idle connections are closed to
+make room. The listener also holds what its connections share, such as the router and the memory budgets.
 """
 
 from __future__ import annotations
@@ -85,7 +88,7 @@ OVERLOADED = (
 
 
 class _Deaf(asyncio.Protocol):
-    """Takes the place of a connection that is to hear nothing more."""
+    """Replaces the protocol of a connection after `freeze`, and ignores all that arrives."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
@@ -224,7 +227,7 @@ class Listener:
             await asyncio.wait([self._empty], timeout=timeout_s)
 
     def freeze(self) -> None:
-        """Hear no more requests: they hang, as with a server that is stuck. The present ones are still answered."""
+        """Stop reading requests, so that they hang as with a server that is stuck. Running requests still complete."""
         self._is_frozen = True
         for connection in self.connections:
             if connection.transport is not None:
@@ -252,6 +255,7 @@ class Listener:
         self._ticker.cancel()
 
     def opened(self, connection: Connection) -> None:
+        """Register a new connection, or turn it away with status 503 if the listener is draining."""
         transport = connection.transport
         assert transport is not None
         if self.shared.draining:
@@ -307,12 +311,13 @@ class Listener:
         return "the server has no room for another connection within its limits. Try again."
 
     def last_answer(self, error: PynoriError) -> bytes:
+        """Return a complete error response for a connection that is about to be closed."""
         refusal = error_response(error, "")
         fields = b"%bConnection: close\r\nContent-Length: %d\r\n\r\n" % (refusal.fields, len(refusal.body))
         return self.head(refusal.status, JSON) + fields + refusal.body
 
     def gave_away(self, transport: asyncio.Transport) -> None:
-        """A connection has left HTTP; its transport is still closed with the listener."""
+        """Remember a transport that another protocol has taken over, so that it is closed with the listener."""
         self._given_away[transport] = None
 
     def worker_protocol(self, connection: Connection) -> asyncio.Protocol | None:
@@ -332,7 +337,7 @@ class Listener:
             self._empty.set_result(None)
 
     def databases_in_use(self) -> Iterator[str]:
-        """Those of the requests under way."""
+        """Return the names of the databases of all running requests."""
         return (each.current.database_name for each in self.connections if each.current is not None)
 
     def note_disk_wait(self, request: Request, duration_ms: float) -> None:
@@ -389,14 +394,14 @@ class Listener:
         return head
 
     def freshness(self, request: Request) -> bytes:
-        """Header lines that tell a client that it knows an older topology or configuration than the present one."""
+        """Return the header lines that tell a client that its topology or its configuration is outdated."""
         topology_etag, configuration_etag = self._etags_of(request.database_name)
         lines = b""
         if older(request.etag(b"topology-etag"), topology_etag):
             lines += b"Refresh-Topology: true\r\n"
         if older(request.etag(b"client-configuration-etag"), configuration_etag):
             lines += b"Refresh-Client-Configuration: true\r\n"
-        return lines if lines and request.may(Permission.READ) else b""  # they tell that the database exists
+        return lines if lines and request.may(Permission.READ) else b""  # they reveal that the database exists
 
     def note_state_change(self, changed: Changed) -> None:
         """Have the etags of each connection's next request compared again."""
@@ -465,7 +470,7 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
 
 
 def number(text: str | None) -> int | None:
-    """An etag as a number; None for the other texts that clients send, such as "None" and "undefined"."""
+    """Parse an etag as a number. Return None for other strings that clients send, such as "None" and "undefined"."""
     try:
         return int(text) if text is not None and len(text) <= 20 else None
     except ValueError:

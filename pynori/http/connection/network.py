@@ -19,7 +19,10 @@ HAND_OVERS = {"UnderLoad": HandOver.UNDER_LOAD, "Always": HandOver.ALWAYS, "Rota
 
 
 def default_thread_count(processor_count: int) -> int:
-    """Two processors get one thread too: it takes over compression and TLS, which may be half of the work."""
+    """Return the default number of network threads for a number of processors.
+
+    Even two processors get one thread, because it takes over compression and TLS, which may be half of the work.
+    """
     if processor_count == 1:
         return 0
     return min(max(processor_count - RESERVED_PROCESSORS, 1), THREADS_MAX)

@@ -1,6 +1,6 @@
-"""The address for probes (`Health.Url`): plain HTTP for balancers and Prometheus, which have no certificate.
+"""The listener for health probes (`Health.Url`): plain HTTP for load balancers and Prometheus.
 
-It asks nobody who they are, so its router holds only the routes below.
+Those have no certificate, so this listener authenticates nobody, and its router holds only the routes chosen below.
 """
 
 from __future__ import annotations

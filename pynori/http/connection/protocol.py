@@ -1,14 +1,22 @@
-"""One HTTP/1.1 connection: bytes in, requests to handlers, answers out in the order of the requests.
+"""One HTTP/1.1 connection: it parses requests, calls their handlers, and writes the responses in order.
 
-Heads and framing are read by httptools (llhttp in its strict mode); limits, bodies, order, back-pressure and closing
-are ours. Requests run one after the other, so pipelined ones see what the earlier ones did. A handler that answers at
-once costs no task; see response.py. The native half, `pynori_core.http`, reads plain requests without the parser,
-calls the handlers and writes whole responses.
+httptools (llhttp in strict mode) parses heads and framing, and calls the `on_...` methods. This module adds limits,
+bodies, ordering, backpressure and closing. Requests run one after the other, so a pipelined request sees the effects of
+the earlier ones. A handler that responds at once needs no asyncio task; see `core/response.py`.
+
+The base class `Wire`, in `pynori_core.http`, is the native half. It reads simple requests without the parser, calls the
+handlers (`start`) and writes whole responses (`respond`). It also defines the attributes that are not set here.
+
+A *turn* is the connection's share of one iteration of the event loop, in which it starts at most STARTS_PER_TURN_MAX
+requests. An *offer* is a request's `Upgrade` field. To *give away* the connection is to hand its transport to another
+protocol, such as WebSocket.
 
 Invariants:
-- `current` is the request whose answer is due; `queue` holds later ones, in order. current None => queue empty, unless
-  writing is paused or the connection waits for its next turn.
-- After `closing` is set nothing more is parsed; what still arrives is thrown away until the peer or a deadline ends it.
+
+- `current` is the request whose response is due, and `queue` holds the later ones in order. If `current` is None, the
+  queue is empty, unless writing is paused or the connection waits for its next turn.
+- Once `closing` is set, nothing more is parsed. Whatever arrives is discarded until the peer or a deadline ends the
+  connection.
 """
 
 from __future__ import annotations
@@ -63,14 +71,14 @@ from pynori.runtime.scheduling.tasks import cancel_with_arguments
 
 LONG_READS = frozenset(("query", "stream", "multi_get"))  # operations of routes
 RESET = b"RESET "
-STAND_IN = b"PATCH "  # as long, so that positions stay true
+STAND_IN = b"PATCH "  # replaces RESET for the parser; it has the same length, so offsets stay valid
 STARTS_PER_TURN_MAX = 4  # One read may hold thousands of pipelined requests. Other connections go in between.
 
 log = logging.getLogger("pynori.http")
 
 
 class ConnectionListener(RequestListener, Protocol):
-    """The listener, as its connections know it."""
+    """The part of the `Listener` that connections use."""
 
     loop: asyncio.AbstractEventLoop
     shared: Shared
@@ -90,7 +98,7 @@ class ConnectionListener(RequestListener, Protocol):
         """The protocol for a subscription worker; None: this address serves no more of them."""
 
     def wait_for_state(self, request: Request) -> Reply:
-        """Call the request's route as soon as this node knows what the client knows."""
+        """Call the request's route once this node has applied the raft index that the client has seen."""
 
     def head(self, status: int, content_type: bytes) -> bytes:
         """Status line and constant fields of an answer with a body."""
@@ -139,10 +147,10 @@ class Connection(Wire, asyncio.Protocol):
         self.paused_at = 0.0
         self.peer_done = False  # the peer sends no more
         self.upgrading: Upgrade | None = None  # agreed to; the parser has not come to the end of the request
-        self.upgraded: Request | None = None  # that has asked for it
+        self.upgraded: Request | None = None  # the request that has asked for the upgrade
         self.behind_upgrade = b""  # what came behind the request that asks for an upgrade
         self.close_deadline = 0.0
-        self.acknowledged_size = 0  # by the peer, when it last counted as reading
+        self.acknowledged_size = 0  # the bytes that the peer had acknowledged when it last made progress
         self.window_at = 0.0  # begin of the window over which the body's rate is measured, or of the head
         self.window_size = 0
 
@@ -150,7 +158,10 @@ class Connection(Wire, asyncio.Protocol):
 
     @cached_property
     def parser(self) -> httptools.HttpRequestParser:
-        """Made on first use: the Node client opens a connection for each of its plain requests."""
+        """The HTTP parser, which is created on first use.
+
+        The Node.js client opens a connection for each request, and simple requests do not need the parser.
+        """
         return httptools.HttpRequestParser(self)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -168,7 +179,7 @@ class Connection(Wire, asyncio.Protocol):
             rest = self.feed(rest)
 
     def feed(self, data: bytes) -> bytes:
-        """The same up to the next head whose offer is passed over; returns what came behind that."""
+        """Feed bytes to the parser. If it stops at an offer that is ignored, return the bytes after that head."""
         if self.closing or self.last_request:
             return b""
         between = not (self.in_head or self.in_body)
@@ -176,7 +187,8 @@ class Connection(Wire, asyncio.Protocol):
             self.hand_over(worker, data)
             return b""
         if between and data.startswith(RESET):
-            # The parser knows the methods of the standards alone; this one begins a message or is refused.
+            # The parser knows only standard methods, so RESET is disguised. That works only at the start of the data;
+            # anywhere else the parser refuses it.
             data = STAND_IN + data[len(RESET) :]
             self.is_reset = True
         if self.in_head:
@@ -214,7 +226,7 @@ class Connection(Wire, asyncio.Protocol):
     def on_headers_complete(self) -> None:
         self.in_head = False
         if b"upgrade" in self.fields and is_passed_over(self.fields):
-            # After an offer the parser takes no body, so another one reads this request.
+            # The parser reads no body after an `Upgrade` field, so a new parser reads this request again without it.
             method = self.parser.get_method()
             self.head_without_offer = without_offer(method, self.target, self.parser.get_http_version(), self.fields)
             return
@@ -292,7 +304,7 @@ class Connection(Wire, asyncio.Protocol):
         self.submit(request)
 
     def decompress(self, request: Request) -> bool:
-        """Decode the body of a plain request. False: its coding or size is left to the parser's way."""
+        """Decompress the body of a natively read request. Return False to leave this coding or size to the parser."""
         coding = request.fields[b"content-encoding"]
         if coding not in (GZIP, ZSTD) or not 0 < len(request.body) <= BUDGET_FREE_SIZE_BYTES:
             return False
@@ -358,7 +370,7 @@ class Connection(Wire, asyncio.Protocol):
         self.advance()
 
     def change_caller(self, caller: Caller) -> bool:
-        """Go on with other permissions. False: a request under way has lost some, so the connection must end."""
+        """Apply new permissions. Return False if a running request has lost some, so that the connection must end."""
         before, self.caller = self.caller, caller
         under_way = [each for each in (self.current, self.upgraded) if isinstance(each, Request)]
         for request in (*under_way, self.request, *self.queue):
@@ -383,7 +395,7 @@ class Connection(Wire, asyncio.Protocol):
         return error_response(error, request.url)
 
     def pass_gate(self, request: Request) -> None:
-        """Raises: Overloaded at a limit of the request's database."""
+        """Count the request against the limits of its database, and raise Overloaded if one is reached."""
         if self.transport is not None:
             self.admission.enter(self.listener.gates, self, self.transport, request)
 
@@ -521,7 +533,7 @@ class Connection(Wire, asyncio.Protocol):
         self.hand_over(upgrade.protocol, self.behind_upgrade)
 
     def hand_over(self, protocol: asyncio.Protocol, rest: bytes) -> None:
-        """rest: what has arrived for that protocol."""
+        """Give the transport to another protocol, together with `rest`, the bytes that have already arrived for it."""
         transport = self.transport
         assert transport is not None
         if self.reading_paused:
@@ -565,7 +577,7 @@ class Connection(Wire, asyncio.Protocol):
             self.drained = None
 
     def give_way(self) -> None:
-        """Read on after the other connections, and after a pause if other databases are in use."""
+        """Pause reading, so that other connections get their turn. Add a delay if other databases are in use."""
         if self.transport is not None and not (self.reading_paused or self.closing or self.transport.is_closing()):
             self.reading_paused = True
             self.paused_at = self.shared.now
@@ -678,7 +690,7 @@ class Connection(Wire, asyncio.Protocol):
         return self.current is not None or bool(self.queue)
 
     def look_for_peer(self, request: Request, first: bool) -> None:
-        """End a long read if its client has gone, and has not just stopped sending."""
+        """Abort a long read if its client has disconnected, rather than only closed its sending side."""
         if self.current is not request or self.transport is None:
             return
         if peer_has_gone(self.transport, probe=first):

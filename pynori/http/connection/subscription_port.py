@@ -17,7 +17,7 @@ class _WorkerListener(Listener):
 
 
 async def listen_for_workers(main: Listener, address: Address) -> Listener:
-    """address: with the scheme `tcp`. Raises: as `sockets.listen`."""
+    """Listen for subscription workers at an address with the scheme `tcp`. Raises: as `sockets.listen`."""
     listener = _WorkerListener(main.server, Router([], is_whole_api=False), main.limits, main)
     listener.audit, listener.workers = main.audit, main.workers
     await listener.start(Address(main.address.scheme, address.host, address.port))

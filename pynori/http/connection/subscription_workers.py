@@ -1,7 +1,7 @@
-"""Takes over a connection whose first byte is `{`: no HTTP request begins so, and a subscription worker does.
+"""Hands a connection to the subscription protocol if its first byte is `{`.
 
-The connection has passed TLS and authentication like any other, and is cut like any other when its certificate loses
-the database.
+No HTTP request starts with that byte, but a subscription worker's first message does. The connection has passed TLS and
+authentication like any other. It is also aborted like any other if its certificate loses access to the database.
 """
 
 from __future__ import annotations

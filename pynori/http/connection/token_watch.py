@@ -1,8 +1,10 @@
-"""Follows the connections, of HTTP and of gRPC, whose requests are authenticated by tokens.
+"""Tracks the HTTP and gRPC connections whose requests are authenticated by tokens.
 
-It ends the work of tokens that were revoked or have expired. It also knows the strangers: connections that have not
-shown a valid token yet, or whose last token is no longer valid. However active they are, they give up their places in
-the budget of connections to others. Only the second kind is cut after a time.
+When a token is revoked or expires, the watch ends the requests that use it.
+
+It also tracks the *strangers*: connections that have not shown a valid token yet, or whose last token is no longer
+valid. However active a stranger is, it may be closed to make room for another connection. A stranger whose token has
+become invalid is also closed after STRANGER_TIME_MS.
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ class Followed(Protocol):
 
 
 class TokenWatch:
-    """All listeners of a server share one."""
+    """Reviews the connections periodically, and whenever a token changes. All listeners of a server share one."""
 
     def __init__(self, server: Server) -> None:
         self.callers = TokenCallers(server)

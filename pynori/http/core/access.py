@@ -14,7 +14,7 @@ from pynori.cluster.model.sharding import plain_name
 
 
 class Permission(IntEnum):
-    """What a route needs, from nothing to the whole cluster. Who holds one holds those before it."""
+    """The permission levels in rising order. Each level includes all lower ones."""
 
     NONE = 0
     READ = 1
@@ -25,7 +25,7 @@ class Permission(IntEnum):
 
     @property
     def text(self) -> str:
-        """As lists of routes show it: `database admin`."""
+        """The name as lists of routes show it, such as `database admin`."""
         return self.name.lower().replace("_", " ")
 
 
@@ -33,7 +33,8 @@ class Permission(IntEnum):
 class Caller:
     """The permissions of whoever is at the other end of a connection, or has sent a request with a token."""
 
-    # For requests whose path names no database: READ for whoever is known. An operator needs no other permission.
+    # The permission for requests whose path names no database. Every known caller has at least READ. From OPERATOR
+    # upwards it applies to all databases too.
     server: Permission
     databases: Mapping[str, Permission] = field(default_factory=dict)  # by the database's name in lower case
     id: str = ""  # owns the operations that the caller begins; a renewed certificate keeps it
@@ -52,17 +53,20 @@ class Caller:
         return f"the {'token' if self.token_id else 'certificate'} '{self.name}'"
 
     def held(self, database_name: str) -> Permission:
-        """The highest permission of the caller for a database; "": for the server."""
+        """Return the caller's highest permission for a database, or for the server if the name is empty."""
         if database_name and self.server < OPERATOR:
             return self.databases.get(_holder_name(database_name), Permission.NONE)
         return self.server
 
     def holds(self, permission: Permission, database_name: str) -> bool:
-        """Whether the caller has this permission for a database; "": for the server."""
+        """Return whether the caller has this permission for a database, or for the server if the name is empty."""
         return self.held(database_name) >= permission
 
     def may_follow(self, database_name: str, owner: str) -> bool:
-        """Whether the caller may see and end an operation. owner: the id of who began it; "": the server did."""
+        """Return whether the caller may see and cancel an operation.
+
+        `owner` is the id of the caller who started the operation, or "" if the server started it.
+        """
         if self.server >= OPERATOR:
             return True
         return owner == self.id if owner else self.holds(Permission.DATABASE_ADMIN, database_name)
@@ -76,7 +80,7 @@ def _holder_name(name: str) -> str:
 OPERATOR = Permission.OPERATOR  # looked up with every request
 KEYS = "@kv"  # stands for the key-value service among the databases of a certificate; no database can have this name
 NAMESPACE_PREFIX = KEYS + "/"  # before the name of one of its namespaces
-# By the words of the clients: what a certificate holds for the server, and for a database.
+# RavenDB's names for permissions. A clearance applies to the server, and an access to one database.
 CLEARANCES = {
     "ValidUser": Permission.READ,
     "Operator": Permission.OPERATOR,

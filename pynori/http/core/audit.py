@@ -1,9 +1,10 @@
-"""Requests as lines of the audit log.
+"""Writes HTTP requests to the audit log.
 
-A line takes only what is known to be no secret: the route, some keys of the query string, and what the handler notes.
-It has the kind of an error without its message, which may quote the body.
+A line contains only what is known not to be secret: the route, the query keys in QUERY_KEYS, and the details that the
+handler adds with `Request.note`. For an error it has the kind but not the message, which may quote the body.
 
-An operation and a streamed answer have two lines: one when they have begun, and one with their outcome.
+Most requests get one line, when their outcome is known. A background operation and a streamed response get two: one
+when they begin, and one with their outcome.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ def about_caller(caller: Caller) -> dict[str, Any]:
 
 
 class AuditLine:
-    """The line of one request, until its outcome is known."""
+    """Collects the fields of one request's line, and writes it when the outcome is known."""
 
     def __init__(self, log: AuditLog, caller: Caller, action: str, database: str, query: dict[str, list[str]]) -> None:
         self.details: dict[str, Any] = {}
@@ -87,6 +88,7 @@ class AuditLine:
         operation.on_end = lambda error: self._end(CANCELED if operation.status == "Canceled" else error)
 
     def write(self, result: Answer | BaseException | None) -> None:
+        """Write the line for a handler's response or error, unless `begin` has been called."""
         if self._has_begun:
             return
         if isinstance(result, StreamResponse):
@@ -100,7 +102,10 @@ class AuditLine:
             self._log.write("request", **fields)
 
     def _end(self, error: BaseException | None) -> None:
-        """Work that fails may have done a part, so no budget leaves this line out."""
+        """Write the outcome of work that has begun.
+
+        Failed work may have been done in part, so this line is not subject to the rate limit of `write_frequent`.
+        """
         self._log.write("request", **self._fields, details=self.details, **_outcome(error))
 
 
@@ -132,7 +137,7 @@ class _FollowedChunks(AsyncIterator[bytes]):
 
 def _query_value(values: list[str]) -> str:
     text = without_users(", ".join(values))
-    # JSON writes a control character as six.
+    # Replace control characters, because JSON would escape each of them as six characters.
     kept = "".join(each if each.isprintable() else "?" for each in text[: limits.AUDIT_QUERY_VALUE_SIZE_MAX])
     return kept if len(kept) == len(text) else kept + "…"
 

@@ -1,8 +1,11 @@
-"""Request bodies: collected whole, or a stream that a handler reads while the body still arrives.
+"""Receives and decompresses request bodies.
 
-A body may grow by any factor when it is decompressed: what is held at once has a bound. A decoder makes no more
-than it is asked for. `BodyStream` holds what has arrived and nobody has read; when that is too much, the connection
-stops reading from the socket until the handler has caught up.
+`BufferedBody` collects a whole body before the handler is called. `BodyStream` lets a handler read a body while it is
+still arriving.
+
+A body may grow by any factor when it is decompressed, so the decoders work in steps of bounded size. `BodyStream`
+buffers what has arrived and has not been read yet. When that buffer is full, the connection stops reading from the
+socket until the handler has caught up.
 """
 
 from __future__ import annotations
@@ -25,8 +28,8 @@ from pynori.runtime.files.zstd import zstd
 GZIP = b"gzip"
 ZSTD = b"zstd"
 GZIP_WINDOW_BITS = 31  # zlib's way of saying: a gzip frame
-DECODE_SIZE_BYTES = 1024 * 1024  # made by one step, so that no step takes long
-ZSTD_FEED_SIZE_BYTES = 64 * 1024  # taken by one step: the library copies whatever follows the end of a frame
+DECODE_SIZE_BYTES = 1024 * 1024  # the most output of one step, so that no step takes long
+ZSTD_FEED_SIZE_BYTES = 64 * 1024  # the most input of one step, as the library copies all that follows a frame
 PART_SIZE_BYTES_MIN = 16 * 1024  # of a collected body, so that tiny chunks cost no object each
 
 
@@ -47,7 +50,7 @@ class GzipDecoder:
         self._members = 1
 
     def steps(self, data: bytes) -> Iterator[bytes]:
-        """All that these bytes make, in pieces of bounded size, which may be empty. Raises: BadRequest."""
+        """Decompress `data` and yield pieces of bounded size, which may be empty. Raises: BadRequest."""
         for offset in range(0, len(data), ZSTD_FEED_SIZE_BYTES):
             rest, made = data[offset : offset + ZSTD_FEED_SIZE_BYTES], b""
             while rest or (len(made) == DECODE_SIZE_BYTES and not self._decoder.eof):
@@ -60,7 +63,7 @@ class GzipDecoder:
                 rest = self._decoder.unused_data if self._decoder.eof else self._decoder.unconsumed_tail
 
     def check_ended(self) -> None:
-        """Raises: BadRequest when the last member has no end."""
+        """Raise BadRequest if the last gzip member is incomplete."""
         if not self._decoder.eof:
             raise BadRequest("the request body ends before its gzip stream does")
 
@@ -82,7 +85,7 @@ class ZstdDecoder:
         self._begin_frame()
 
     def steps(self, data: bytes) -> Iterator[bytes]:
-        """All that these bytes make, in pieces of bounded size, which may be empty. Raises: BadRequest."""
+        """Decompress `data` and yield pieces of bounded size, which may be empty. Raises: BadRequest."""
         for offset in range(0, len(data), ZSTD_FEED_SIZE_BYTES):
             rest = data[offset : offset + ZSTD_FEED_SIZE_BYTES]
             while rest or not (self._decoder.needs_input or self._decoder.eof):
@@ -96,7 +99,7 @@ class ZstdDecoder:
                 rest = self._decoder.unused_data
 
     def check_ended(self) -> None:
-        """Raises: BadRequest when the last frame has no end."""
+        """Raise BadRequest if the last zstd frame is incomplete."""
         if not self._decoder.eof:
             raise BadRequest("the request body ends before its zstd stream does")
 
@@ -109,7 +112,7 @@ class ZstdDecoder:
 
 
 class BufferedBody:
-    """Collects a whole body up to a limit. While it arrives, a compressed one takes only the room of its bytes."""
+    """Collects a whole body, up to a size limit. A compressed body stays compressed until it is complete."""
 
     __slots__ = ("_decoder", "_limit", "_parts", "_tail", "is_compressed", "size")
 
@@ -147,7 +150,7 @@ class BufferedBody:
         return self._parts[0]
 
     def pieces(self) -> Iterator[bytes]:
-        """A compressed body in steps of bounded size. Raises: as `take`."""
+        """Decompress the collected body and yield pieces of bounded size. Raises the same errors as `take`."""
         assert self._decoder is not None
         self._end_part()
         size = 0
@@ -168,7 +171,7 @@ class BodyStream:
     def __init__(self, gzip: bool, on_read: Callable[[], None], zstd: bool = False) -> None:
         self._chunks: deque[bytes] = deque()
         self._decoder = GzipDecoder() if gzip else ZstdDecoder(is_streamed=True) if zstd else None
-        self._steps: Iterator[bytes] = iter(())  # what the decoder still makes of the bytes that it has
+        self._steps: Iterator[bytes] = iter(())  # the decoder's remaining output for the last chunk
         self._ended = False
         self._failure: Exception | None = None
         self._waiter: asyncio.Future[None] | None = None

@@ -1,7 +1,8 @@
-"""Bounds the Python objects that a body becomes.
+"""Limits the number of Python objects that a JSON request body is parsed into.
 
-Three bytes of JSON make a dictionary of 64, so the size of a body says too little. Its values are counted before any is
-made. A thread reads a long body, and lets the event loop in meanwhile.
+Three bytes of JSON can become a dictionary of 64 bytes, so a limit on the size of a body does not bound its memory. The
+values are therefore counted before any of them is built. A long body is parsed in a thread by `values_of`, which lets
+the event loop run meanwhile.
 """
 
 from __future__ import annotations
@@ -19,7 +20,10 @@ KEPT_AS_TEXT = (b"Document", b"CreateIfMissing", b"Values", b"Appends")
 
 
 def counted(body: bytes, opaque: tuple[bytes, ...] = ()) -> int:
-    """The number of its values; that of a property in `opaque` is one. Raises: LimitExceeded."""
+    """Return the number of JSON values in a body, or raise LimitExceeded if there are too many.
+
+    The value of a property that is named in `opaque` counts as one, whatever it contains.
+    """
     count = count_values(body, opaque)
     if count > BODY_VALUES_MAX:
         raise LimitExceeded(f"the request body has {count} values, more than BODY_VALUES_MAX ({BODY_VALUES_MAX})")
@@ -27,13 +31,13 @@ def counted(body: bytes, opaque: tuple[bytes, ...] = ()) -> int:
 
 
 def check_values(body: bytes, opaque: tuple[bytes, ...] = ()) -> None:
-    """Raises: LimitExceeded, as `counted`. Most bodies are too short for that."""
+    """Raise LimitExceeded if a body has too many values. A body that is too short for that is not scanned."""
     if len(body) > 2 * BODY_VALUES_MAX:
         counted(body, opaque)
 
 
 def values_of(body: bytes) -> Any:
-    """A long body as JSON values, for a thread. Raises: InvalidArgument, LimitExceeded."""
+    """Parse a long body into Python values. Call it in a thread. Raises: InvalidArgument, LimitExceeded."""
     try:
         root = parse_json(body)
     except JsonError as error:

@@ -1,4 +1,4 @@
-"""Compressed answers: the coding that a request's Accept-Encoding asks for, applied to a body or to a stream.
+"""Compresses responses, whole or streamed, with the coding that the request's Accept-Encoding prefers.
 
 Compression may run on the event loop, so it uses the fastest level and takes a bounded piece at a time. gzip is made by
 ISA-L where that is installed, which takes a tenth of zlib's time for the same size. Whole bodies are left to the
@@ -67,7 +67,10 @@ def _zlib() -> ModuleType:
 
 @cache
 def _frame_encoder() -> zstd.ZstdCompressor:
-    """Kept, for its memory takes as long to prepare as a small body to compress. It has its own lock."""
+    """Return the shared zstd encoder, which has its own lock.
+
+    It is reused because setting up its memory takes as long as compressing a small body.
+    """
     return zstd.ZstdCompressor(LEVEL)
 
 

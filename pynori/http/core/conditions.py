@@ -1,7 +1,8 @@
-"""Conditional writes with `If-Match: *` or with lists of etags (RFC 9110, 13.1).
+"""Conditional writes with `If-Match: *`, `If-None-Match` or lists of etags (RFC 9110, 13.1).
 
-The writer knows one expected change vector. So the condition is checked against the stored version, and the write then
-expects that version. If another write comes between, the condition is checked again.
+The database's writer can only compare a document with one expected change vector. So the condition is first checked
+against the stored version, and the write then expects exactly that version. If another write comes between the two
+steps, the condition is checked again.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ IF_MATCH, IF_NONE_MATCH = b"if-match", b"if-none-match"
 
 
 def needs_version(request: Request) -> bool:
-    """Whether the conditions of a write say more than one expected change vector."""
+    """Return whether a write's conditions cannot be expressed as one expected change vector."""
     if IF_MATCH not in request.fields:
         return IF_NONE_MATCH in request.fields
     expected = request.etags(IF_MATCH)
@@ -25,7 +26,10 @@ def needs_version(request: Request) -> bool:
 
 
 def expected_version(request: Request, stored: str) -> str:
-    """`stored`, a change vector or "" for none, if it meets the conditions. Raises: PreconditionFailed."""
+    """Return `stored` if it meets the request's conditions, or raise PreconditionFailed.
+
+    `stored` is the current change vector, or "" if nothing is stored.
+    """
     for name, must_match in ((IF_MATCH, True), (IF_NONE_MATCH, False)):
         etags = request.etags(name)
         if etags and (stored in etags or bool(stored and ANY_ETAG in etags)) != must_match:
@@ -35,7 +39,10 @@ def expected_version(request: Request, stored: str) -> str:
 
 
 async def with_version(request: Request, handler: Handler, stored: Callable[[], str]) -> Answer:
-    """Call a handler with the one change vector in `If-Match` that is stored and meets the conditions."""
+    """Check the request's conditions, and call the handler with the stored change vector as its `If-Match`.
+
+    `stored` reads the current change vector. Both steps are repeated if a concurrent write has changed it.
+    """
     fields, tries = request.fields, 0
     plain = {name: value for name, value in fields.items() if name != IF_NONE_MATCH}
     while True:

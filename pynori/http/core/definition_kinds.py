@@ -1,7 +1,10 @@
-"""The kinds of definitions that have a version, and where the cluster's state holds each.
+"""The kinds of definitions that have a version, and where each is found in the cluster's state.
 
 A definition is the part of the configuration that one request replaces, such as an index, a task or the rules for
-revisions. Its version is a hash of it. So it is the same on all nodes, and no other change moves it.
+revisions. A client sends its version in `If-Match` to make a change conditional. The version is a hash of the
+definition, so it is the same on all nodes and is not affected by changes to anything else.
+
+DATABASE_KINDS and SERVER_KINDS list the kinds. The functions above them each look up one kind of definition.
 """
 
 from __future__ import annotations

@@ -49,8 +49,8 @@ def mark_fields(mark: bytes) -> bytes:
 async def with_evident_end(chunks: AsyncIterator[bytes], mark: bytes) -> AsyncIterator[bytes]:
     """Yield the bytes of the chunks, and then the mark.
 
-    The last bytes of each chunk wait for the next one. A stream of lines that stops between two chunks then ends within
-    a line, which a parser of JSON lines notices even without a mark.
+    The last bytes of each chunk are held back until the next chunk arrives. If a stream of lines is cut between two
+    chunks, it then ends within a line, which a parser of JSON lines notices even without a mark.
     """
     held = b""
     async for chunk in chunks:

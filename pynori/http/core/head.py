@@ -1,6 +1,7 @@
-"""What a request head must be before anything acts on it: checks beyond llhttp's, and refusals.
+"""Validates the head of a request before anything acts on it, with checks that the parser llhttp does not make.
 
-Each thing that is refused here is one that two readers of the same bytes could take for two different requests.
+Most of the checks refuse heads that two readers of the same bytes, such as a proxy and this server, could take for two
+different requests.
 """
 
 from __future__ import annotations
@@ -63,7 +64,10 @@ def check_head(request: Request, version: str) -> None:
 
 
 def takes_gzip(request: Request) -> bool:
-    """Refuse a body that the route does not take before a byte of it is read; tell whether it is gzip."""
+    """Return whether the body is compressed with gzip.
+
+    Before any of the body is read, this also refuses one whose declared length is too large for the route.
+    """
     length = request.fields.get(b"content-length")
     route = request.route
     if length is not None and route.body is not Body.STREAM and int(length) > route.body_size_bytes_max:
@@ -81,13 +85,16 @@ def body_coding(request: Request) -> bytes:
 
 
 def is_passed_over(fields: dict[bytes, bytes]) -> bool:
-    """Whether an offer of another protocol is none for this server, such as that of HTTP/2 by Java's client."""
+    """Return whether the server ignores a request's `Upgrade` field, and serves it as plain HTTP.
+
+    It ignores offers of protocols that it does not speak, such as HTTP/2 from Java's client, and any offer with a body.
+    """
     offered = fields[b"upgrade"].decode("latin-1").lower()
     return offered not in (UPGRADE, WEBSOCKET) or not BODY_FIELDS.isdisjoint(fields)
 
 
 def without_offer(method: bytes, target: bytes, version: str, fields: dict[bytes, bytes]) -> bytes:
-    """The same head without its field Upgrade."""
+    """Rebuild the bytes of a request head without its `Upgrade` field."""
     lines = b"".join(b"%b: %b\r\n" % (name, value) for name, value in fields.items() if name != b"upgrade")
     return b"%b %b HTTP/%b\r\n%b\r\n" % (method, target, version.encode("ascii"), lines)
 

@@ -1,7 +1,11 @@
-"""Takes in a body that its handler needs as a whole, within the budget for bodies.
+"""Receives a body that its handler needs as a whole, within the server's memory budget for request bodies.
 
-A small body claims nothing. A larger one claims its bytes as they arrive, and keeps them until it is answered. It
-begins to claim when the earlier requests of its connection are answered, for these may wait for the same budget.
+A *claim* is one request's reservation in that budget. A small body needs none. A larger one claims its bytes as they
+arrive, and keeps them until the response is sent. It starts to claim only when the earlier requests of its connection
+have been responded to, because those may be waiting for the same budget.
+
+Joining, decompressing or parsing a large body would block the event loop. For such a body, `hand_over` replaces the
+request's route with a wrapper that does this work in steps or in a thread, and then calls the real route.
 """
 
 from __future__ import annotations
@@ -21,7 +25,7 @@ from pynori.http.core.response import Answer, settle
 from pynori.limits import BODY_VALUE_SIZE_BYTES, BUDGET_FREE_SIZE_BYTES, LOOP_BODY_SIZE_BYTES_MAX, MIB
 from pynori.runtime.scheduling.memory_budget import Claim
 
-JOINED_SIZE_BYTES_MAX = 2 * MIB  # on the event loop
+JOINED_SIZE_BYTES_MAX = 2 * MIB  # the largest body that is joined on the event loop
 
 
 def claim_of(request: Request) -> Claim:
@@ -32,7 +36,10 @@ def claim_of(request: Request) -> Claim:
 
 
 def may_read_on(request: Request, buffer: BufferedBody, is_next: bool, wake: Callable[[], None]) -> bool:
-    """Claim what has arrived; False: the connection has to pause. Raises: Overloaded."""
+    """Claim the bytes that have arrived, and return False if the connection has to pause. Raises: Overloaded.
+
+    `is_next` says that no earlier request of the connection is pending. `wake` is called when the budget has room.
+    """
     return buffer.size <= BUDGET_FREE_SIZE_BYTES or (is_next and claim_of(request).ask(buffer.size, wake))
 
 
@@ -57,7 +64,10 @@ def hand_over(request: Request, buffer: BufferedBody) -> None:
 
 
 def preparing(route: Route, make_body: Callable[[Request], Awaitable[bytes]]) -> Route:
-    """The route that makes the body before it calls `route`. Like a stream, it runs once."""
+    """Return a wrapper route that builds the body with `make_body`, and then calls `route`.
+
+    The wrapper is marked `Body.STREAM`, so that `Route.call` never retries it.
+    """
 
     async def handler(request: Request) -> Answer:
         request.route, request.body = route, await make_body(request)
@@ -68,11 +78,12 @@ def preparing(route: Route, make_body: Callable[[Request], Awaitable[bytes]]) ->
 
 
 async def joined(buffers: list[BufferedBody], request: Request) -> bytes:
-    """Takes the one buffer out of its list, so that the route does not keep it."""
+    """Join the parts of a body in a thread. The buffer is popped from its list, so that the route does not keep it."""
     return await asyncio.to_thread(buffers.pop().take)
 
 
 async def decompressed(pieces: Iterator[bytes], compressed_bytes: int, request: Request) -> bytes:
+    """Collect the pieces of a decompressed body. Between two pieces, extend the claim and let other tasks run."""
     with io.BytesIO() as body:
         for piece in pieces:
             body.write(piece)
@@ -82,7 +93,10 @@ async def decompressed(pieces: Iterator[bytes], compressed_bytes: int, request: 
 
 
 async def read_values(request: Request, claim: Claim | None = None) -> None:
-    """Have a thread make the values of a long body, if the route reads them. claim: has to hold them first."""
+    """Parse a long body into `request.values` in a thread, if the route reads JSON values.
+
+    If `claim` is given, it first reserves the memory that the values will need.
+    """
     body = request.body
     if request.route.reads_values and len(body) > LOOP_BODY_SIZE_BYTES_MAX:
         count = await asyncio.to_thread(counted, body)
@@ -93,5 +107,5 @@ async def read_values(request: Request, claim: Claim | None = None) -> None:
         except InvalidArgument:
             if not await request.make_strict():
                 raise
-            await asyncio.to_thread(counted, request.body)  # a double quote in a string has hidden values
+            await asyncio.to_thread(counted, request.body)  # a " inside single quotes may have hidden values
             request.values = await asyncio.to_thread(values_of, request.body)

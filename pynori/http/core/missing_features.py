@@ -1,7 +1,7 @@
-"""The parts of RavenDB's HTTP API that Pynori does not have, each by the name that its users know.
+"""Names the parts of RavenDB's HTTP API that Pynori lacks, so that an error can say which feature is missing.
 
-The table is asked only for a request that has no route. It holds beginnings of paths; the longest one counts, and `~`
-is the path of a database.
+The table is consulted only for a request that has no route. It lists prefixes of paths, and the longest matching one
+wins. `~` stands for `/databases/{db}`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads a body in parts (RFC 2046) while it arrives."""
+"""Parses a multipart request body (RFC 2046) while it arrives."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ CODING = re.compile(rb"\r\ncontent-encoding:[ \t]*(\S*)")
 
 
 class Parts:
-    """The parts of one body: `next`, then all `pieces`, in turn. Both raise BadRequest."""
+    """Reads one multipart body. Call `next`, consume all of `pieces`, and repeat. Both raise BadRequest."""
 
     def __init__(self, stream: BodyStream, content_type: bytes) -> None:
         header = Message()
@@ -33,7 +33,7 @@ class Parts:
         self._fields = self._coding = b""  # of the present part
 
     async def next(self) -> bool:
-        """Go to the content of the next part; False: the body has ended."""
+        """Advance to the content of the next part. Return False at the end of the body."""
         if not self._has_begun:
             self._has_begun = True
             await self._head(self._delimiter)
@@ -79,7 +79,7 @@ class Parts:
         return head
 
     async def _until(self, end: bytes) -> AsyncIterator[bytes]:
-        """The bytes in front of `end`, which is read too."""
+        """Yield the bytes before the next occurrence of `end`, and consume `end` too."""
         while (offset := self._unread.find(end)) < 0:
             yield self._unread[: -len(end)]
             self._unread = self._unread[-len(end) :]

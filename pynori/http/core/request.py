@@ -1,19 +1,23 @@
-"""One request as handlers see it, and the route that leads it to its handler.
+"""`Request`, which is what a handler receives, and `Route`, which leads a request to its handler.
 
-`Route.call` is the only way to a handler: it asks whether the caller holds the route's permission. A connection calls
-it for each request, a multi-get for each request inside it. A refusal may come from a state that is behind the
-cluster's: then the handler is called again once this node has caught up, so that a client may go from node to node.
-A request for a database that is unloaded waits until it is loaded. A body that is refused, and holds the NaN
-or the single quotes that RavenDB takes, is made strict JSON and given to the handler again. A write
-with an idempotency key reaches its handler only the first time.
+`Route.call` is the only way to a handler. A connection calls it for each request, and a multi-get for each request
+inside it. It checks the caller's permission and writes the audit log. It also deals with these cases:
 
-Query strings arrive in strange forms from the official clients (a leading `&`, a second `?`, keys without a value, keys
-repeated, keys in any case, keys with a stray blank): `Request.query` takes them all and never fails on form, only on
-bytes that are not UTF-8. Names of header fields are lower-case bytes, as the protocol hands them over.
+- A write with an idempotency key reaches its handler only the first time.
+- A request for a sharded database goes to the route's sharding rule first.
+- A request for an unloaded database waits until the database is loaded.
+- RavenDB accepts NaN and single quotes in JSON. If a handler refuses a body that has them, the body is rewritten as
+  strict JSON and the handler is called again.
+- A handler may refuse a request only because this node's copy of the cluster's state is behind. The handler is then
+  called again once the node has caught up, so that a client can move freely from node to node.
 
-A browser sends its client certificate whichever page asks, and its cookie to all pages of the same domain.
-It also says who asks, in `Sec-Fetch-Site` and in `Origin`, which no page can forge. Other clients send neither, or name
-the server itself.
+The official clients send odd query strings: a leading `&`, a second `?`, keys without a value, repeated keys, keys in
+any case or with a stray blank. `Request.query` accepts them all, and fails only on bytes that are not UTF-8. The names
+of header fields are lower-case bytes.
+
+Cross-site requests are refused, because a browser sends its client certificate whichever page asks, and its cookie for
+all pages of the same domain. The browser names the asking page in `Sec-Fetch-Site` and `Origin`, which no page can
+forge. Other clients send neither field, or name the server itself.
 """
 
 from __future__ import annotations
@@ -71,7 +75,7 @@ PAGES = ("/", "/studio", "/studio/{file}")  # paths of routes; a link may lead t
 
 
 def is_cross_site(fields: dict[bytes, bytes], route_path: str) -> bool:
-    """Whether a request with these header fields has to be refused."""
+    """Return whether a browser sent this request for a page of another site. A link to one of PAGES is allowed."""
     if fields.get(b"sec-fetch-site", b"none") not in OWN_SITES:
         return not (route_path in PAGES and fields.get(b"sec-fetch-dest") == b"document")
     origin = fields.get(b"origin")
@@ -85,14 +89,14 @@ def _plain(origin: bytes) -> bytes:
 Form = TypeVar("Form")
 Handler = Callable[["Request"], Reply]
 
-REQUEST_ID = "raft-request-id"  # query key: under this id of the client's a change is made once
+REQUEST_ID = "raft-request-id"  # the query key with the client's id for a change, by which a retry is recognized
 LITERAL_IDS = LITERAL_IDS_FIELD.lower().encode()
 ANY_ETAG = "*"
 ETAG_LIST = re.compile(r'(?:W/)?"[^"]*"(?:[ \t]*,[ \t,]*(?:W/)?"[^"]*")+')
 JSON_START = re.compile(rb"[ \t\r\n]*[{\[]")
-# Raised before a request changes anything, by what this node knows of the cluster's state.
+# These errors depend on this node's copy of the cluster's state, and are raised before a request changes anything.
 NOT_SERVED_HERE = (DatabaseDoesNotExist, DatabaseNotRelevant, DatabaseDisabled)
-REFUSED = (BadRequest, OperationFailed)  # the same where a request is about that state
+REFUSED = (BadRequest, OperationFailed)  # The same holds for these, on routes that are about that state.
 
 
 def decode_percent(text: str) -> str:
@@ -104,7 +108,7 @@ def decode_percent(text: str) -> str:
 
 
 def one_spelling(database_name: str) -> str:
-    """The name with each accent joined to its letter: some systems send the two apart, and mean the same name."""
+    """Normalize a database's name to Unicode NFC, because some systems send a letter and its accent separately."""
     return database_name if database_name.isascii() else normalize("NFC", database_name)
 
 
@@ -148,13 +152,17 @@ class Route:
             object.__setattr__(self, "is_audited", True)
 
     def for_fields(self, fields: dict[bytes, bytes]) -> Route:
-        """The route of a request with these header fields."""
+        """Return this route, or its streaming variant if the header fields announce a multipart body."""
         if self.multipart is None or fields.get(b"content-type", b"")[:10].lower() != b"multipart/":
             return self
         return replace(self, handler=self.multipart, body=Body.STREAM)
 
     def call(self, request: Request, is_admitted: bool = False) -> Reply:
-        """Run the handler. Raises: Forbidden as `admit`, and what the handler raises."""
+        """Check the caller's permission and run the handler, with the retries that the module's docstring lists.
+
+        `is_admitted` skips the check and the audit log, for a request that has already passed them. Raises Forbidden as
+        `admit` does, and whatever the handler raises.
+        """
         if request.caller is not ANYBODY and not is_admitted:
             self.admit(request)
             if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
@@ -180,6 +188,7 @@ class Route:
         return self._watch(request, reply) if isinstance(reply, CoroutineType) else reply
 
     def _orchestrate(self, request: Request) -> Reply | None:
+        """Serve a request for a sharded database by the route's rule. Return None if the handler has to serve it."""
         if self.sharding is None or request.is_routed or request.database_name.lower() not in request.listener.sharded:
             return None
         try:
@@ -229,10 +238,11 @@ class Route:
     def _may_be_behind(self, error: PynoriError) -> bool:
         """Whether a node that knows more of the cluster's state might not raise this."""
         if self.body is Body.STREAM:
-            return False  # it can be read once
+            return False  # a streamed body cannot be read a second time
         return isinstance(error, NOT_SERVED_HERE) or (self._is_about_state and isinstance(error, REFUSED))
 
     async def _watch(self, request: Request, reply: Coroutine[Any, Any, Answer]) -> Answer:
+        """Await a handler's coroutine, and pass an error on to `_after_refusal`."""
         try:
             return await reply
         except PynoriError as error:
@@ -240,10 +250,14 @@ class Route:
         return await self._after_refusal(request, refusal, request.followed())
 
     def _may_be_lenient(self, request: Request, error: PynoriError) -> bool:
-        """Whether this may be the refusal of JSON that is not strict. No handler writes before it has parsed."""
+        """Return whether the error may be due to NaN or single quotes in a JSON body.
+
+        A retry is then safe, because no handler writes before it has parsed its body.
+        """
         return self.body is Body.WHOLE and isinstance(error, BadRequest) and JSON_START.match(request.body) is not None
 
     async def _after_refusal(self, request: Request, refusal: PynoriError, followed: Followed) -> Answer:
+        """Run the handler again if lenient JSON or an outdated state explains its error. Otherwise raise the error."""
         if self._may_be_lenient(request, refusal) and await request.make_strict():
             try:
                 return await settle(self.handler(request))
@@ -269,7 +283,7 @@ class Route:
         return refusal
 
     def admit(self, request: Request) -> None:
-        """Raises: Forbidden when the caller lacks the route's permission, or the page of another site asks."""
+        """Raise Forbidden if the caller lacks the route's permission, or if a page of another site sent the request."""
         if (request.caller.thumbprint or request.caller.token_id) and is_cross_site(request.fields, self.path):
             request.refuse("cross-site requests are not allowed, and 'Origin' or 'Sec-Fetch-Site' names another site")
         request.require(self.permission)
@@ -291,7 +305,7 @@ def audited(route: Route) -> Route:
 
 
 def answering(error: PynoriError) -> Route:
-    """The route of a request that has none: it answers with this error."""
+    """Return a route that always raises this error, for a request that is refused before it has a real route."""
 
     def refuse(request: Request) -> Reply:
         raise error
@@ -300,7 +314,7 @@ def answering(error: PynoriError) -> Route:
 
 
 class RequestListener(Protocol):
-    """The listener that requests come in by, as their handlers know it."""
+    """The part of the `Listener` that handlers use."""
 
     server: Server
     routes: tuple[Route, ...]
@@ -317,14 +331,14 @@ class RequestListener(Protocol):
         """The route, and the name of the database in the path. Raises: RouteNotFound."""
 
     def freeze(self) -> None:
-        """Hear no more requests."""
+        """Stop reading requests, so that they hang as with a server that is stuck."""
 
 
 class Request(RequestBase):
     """A request with its whole body, or with a stream of it where the route asks for one."""
 
     __slots__ = ()
-    is_routed: ClassVar[bool] = False  # an orchestrator has given it to one shard
+    is_routed: ClassVar[bool] = False  # true if an orchestrator has already directed the request to one shard
 
     listener: RequestListener
     caller: Caller
@@ -342,11 +356,14 @@ class Request(RequestBase):
         return f"{self.path}?{self.query_text}" if self.query_text else self.path
 
     def may(self, permission: Permission, database_name: str = "") -> bool:
-        """Whether the caller has a permission for a database; "": for that of the path, or else for the server."""
+        """Return whether the caller has a permission for a database.
+
+        The default is the database in the path, or the server if the path names none.
+        """
         return self.caller.holds(permission, database_name or self.database_name)
 
     def require(self, permission: Permission, action: str = "this request", database_name: str = "") -> None:
-        """Raises: Forbidden unless the caller `may`. action: what needs the permission, for the message."""
+        """Raise Forbidden unless `may` is true. `action` says, for the message, what needs the permission."""
         name = database_name or self.database_name
         if not self.caller.holds(permission, name):
             where = f"the database '{name[:200]}'" if name and permission < Permission.OPERATOR else "the server"
@@ -354,7 +371,7 @@ class Request(RequestBase):
             self.refuse(f"{who} lacks the permission '{permission.text}' for {where}, which {action} needs")
 
     def refuse(self, reason: str) -> NoReturn:
-        """Raises: Forbidden, which the audit log hears of."""
+        """Raise Forbidden, and record the refusal in the audit log."""
         refusal = Forbidden(reason)
         if self.audit_line is None and (line := self.begin_audit()):
             line.write(refusal)
@@ -365,9 +382,10 @@ class Request(RequestBase):
         return "/" if self.fields.get(LITERAL_IDS) == b"true" else database.id_separator
 
     def raft_request_id(self) -> str:
-        """The id under which the cluster makes this change once, and repeats its answer; "": the client gave none.
+        """Return the id by which the cluster recognizes a repetition of this change, or "" if the client sent none.
 
-        The cluster has one table of ids, so that of a certificate holds for its caller and its database alone.
+        The cluster has one table of such ids. The id of an authenticated caller is therefore hashed together with the
+        caller and the database, so that it cannot collide with anybody else's.
         """
         given = self.text(REQUEST_ID)
         if not given or not self.caller.id:
@@ -390,18 +408,18 @@ class Request(RequestBase):
             self.audit_line.details.update(details)
 
     def start_operation(self, operations: Operations, kind: str, description: str, id: int = 0) -> Operation:
-        """Begin an operation of the caller. id: the one that the client has taken; 0: a new one."""
+        """Start a background operation that the caller owns. `id` is one that the client has reserved, or 0."""
         operation = operations.start(id or operations.next_id(), kind, description, self.caller.id)
         self.note_operation(operation)
         return operation
 
     def note_operation(self, operation: Operation) -> None:
-        """Let the audit log take the operation's outcome for that of the request."""
+        """Make the audit log record the operation's outcome as the outcome of this request."""
         if self.audit_line is not None:
             self.audit_line.follow_operation(operation)
 
     def release(self) -> None:
-        """Give a large body and its part of the budget back."""
+        """Free a large body, and return its reservation to the budget for bodies."""
         if self.claim is not None:
             self.body = b""  # the traceback of an error may keep the request for long
             if self.values is not None:
@@ -417,12 +435,12 @@ class Request(RequestBase):
         """The database that the path names. Raises DatabaseDoesNotExist or DatabaseDisabled."""
         server = self.listener.server
         found = server.databases.find(self.database_name)
-        if self.route.operation:  # statistics and the like make no neighbour
+        if self.route.operation:  # requests such as statistics do not mark the database as active for the scheduler
             server.turns.note(found.database.id)
         return found
 
     def refuse_escapes(self, decoded: bytes) -> NoReturn:
-        """Raises: InvalidArgument for a part of the query string."""
+        """Raise InvalidArgument for a part of the query string that is not UTF-8 after percent-decoding."""
         raise InvalidArgument(f"a percent-encoded string must be UTF-8, got '{quote(decoded)}'") from None
 
     def refuse_value(self, key: str, complaint: str) -> NoReturn:
@@ -471,7 +489,7 @@ class Request(RequestBase):
         return [] if (etag := self.etag(name)) is None else [etag]
 
     def lists_etag(self, etag: str) -> bool:
-        """`has_cached` for an `If-None-Match` that is not one quoted etag."""
+        """Return whether `If-None-Match` lists this etag or `*`. It is the general case of `has_cached`."""
         return not {etag, ANY_ETAG}.isdisjoint(self.etags(b"if-none-match"))
 
     async def make_strict(self) -> bool:

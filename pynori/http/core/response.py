@@ -1,8 +1,12 @@
-"""What a handler returns: a finished Response, a Deferred one that waits for a future, or a coroutine for either.
+"""The kinds of values that a handler may return, and helpers that build responses.
 
-A finished response costs no task: the protocol writes head and body with one call. `Deferred` carries a future and the
-function that makes the response of its result; the protocol hangs a callback on it. Coroutines become tasks and are
-for handlers that wait more than once. An Upgrade gives the connection away.
+An `Answer` is a final result: a `Response` with its whole body, a `StreamResponse`, or an `Upgrade`, which hands the
+connection to another protocol. A handler returns a `Reply`, which is one of these:
+
+- An answer. A `Response` needs no asyncio task: the connection writes its head and body with one call.
+- A `Deferred`, which holds a future and the function that turns its result into a response. The connection adds a
+  callback to the future, so this needs no task either.
+- A coroutine, which becomes a task. It is for handlers that wait more than once.
 """
 
 from __future__ import annotations
@@ -74,6 +78,7 @@ async def settle(reply: Reply) -> Answer:
 
 
 async def rendered(deferred: Deferred) -> Answer:
+    """Await a deferred response. If its future fails, its `recover` function, if any, supplies the response."""
     try:
         result = await deferred.future
     except PynoriError as error:
@@ -115,7 +120,7 @@ def field(name: str, value: str) -> bytes:
 
 
 def field_value(text: str) -> str:
-    """Characters that could end the line or that no header may carry are percent-encoded."""
+    """Percent-encode the characters that could end a header line, or that no header may contain."""
     if text.isascii() and text.isprintable():
         return text
     return "".join(c if " " <= c <= "~" else "".join(f"%{b:02X}" for b in c.encode("utf-8")) for c in text)

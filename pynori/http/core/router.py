@@ -1,8 +1,8 @@
-"""From method and path to a route: a trie built from the table, letter case ignored, with the last paths remembered.
+"""Finds the route for a method and a path, in a case-insensitive trie that is built from the table of routes.
 
-A path segment `{db}` in the table matches the name of any database, `{file}` any other name, and `{key}` all the rest
-of the path; nothing else is variable.
-A row that another row would hide fails when the router is built.
+Three segments in the table are variable. `{db}` matches the name of any database, `{file}` any other name, and `{key}`
+all the rest of the path. Recently found paths are cached. Building the router fails if two rows have the same method
+and path.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ class Segment:
 
     def __init__(self) -> None:
         self.children: dict[str, Segment] = {}
-        self.database: Segment | None = None  # follows on any name that is not among the children
-        self.file: Segment | None = None  # the same where no name of a database stands
-        self.key: Segment | None = None  # follows on whatever comes
+        self.database: Segment | None = None  # `{db}`: matches any name that is not among the children
+        self.file: Segment | None = None  # `{file}`: the same, for a name that is not that of a database
+        self.key: Segment | None = None  # `{key}`: matches all the rest of the path
         self.routes: dict[str, Route] = {}
 
 
@@ -36,7 +36,7 @@ class Router:
     """Finds routes. Paths that were found are remembered as they were spelt, up to ROUTER_PATHS_MAX."""
 
     def __init__(self, routes: Sequence[Route], is_whole_api: bool = True) -> None:
-        """is_whole_api: a path without a route may be that of a missing feature."""
+        """Build the trie. With `is_whole_api`, the error for an unknown path may name a missing feature."""
         self._refusal = no_route if is_whole_api else no_handler
         self.routes = tuple(routes)
         self._root = Segment()

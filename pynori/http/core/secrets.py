@@ -1,4 +1,4 @@
-"""Keeps passwords and keys in records, tasks and connection strings from callers below an operator."""
+"""Hides the passwords and keys in records, tasks and connection strings from callers who are not operators."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ SECRET_NAME = re.compile(
 
 
 class Asker(Protocol):
-    """A request."""
+    """The part of `Request` that this module needs."""
 
     def may(self, permission: Permission) -> bool: ...
 
@@ -37,7 +37,10 @@ def without_secrets(value: Any) -> Any:
 
 
 def _shown(name: str, value: Any) -> Any:
-    """A script stays whole, since a database admin stores again what was read, and code can look like a URL's user."""
+    """Return a field's value without secrets, but leave a script unchanged.
+
+    Code can look like the user part of a URL, and a database admin stores the script again as it was read.
+    """
     return value if name in ("Script", "Patch") and isinstance(value, str) else without_secrets(value)
 
 

@@ -1,4 +1,4 @@
-"""How a planned stop ends the waits of requests.
+"""Ends the waits of saves when the node shuts down.
 
 A client that gets no response sends its request to the next node, and a write that was stored is then applied twice. So
 a stopping node responds to every write that it has begun, with a status after which no client repeats it.
@@ -13,14 +13,17 @@ from pynori.errors import TimeoutExpired
 
 
 class StoredWaits:
-    """The waits of saves that are stored: for replicas and for indexes. Belongs to one event loop."""
+    """Tracks saves that are committed and still wait for replicas or indexes. It belongs to one event loop."""
 
     def __init__(self) -> None:
         self._timeouts: set[asyncio.Timeout] = set()
         self._has_ended = False
 
     async def run(self, wait: Awaitable[object], awaited: str, is_needed: bool) -> None:
-        """awaited: who has to get the save, for the message. Raises: TimeoutExpired at a stop, if `is_needed`."""
+        """Await `wait`, but stop waiting when the node shuts down.
+
+        In that case raise TimeoutExpired if `is_needed`. `awaited` says, for the message, who had to receive the save.
+        """
         timeout = asyncio.timeout(0 if self._has_ended else None)
         try:
             async with timeout:

@@ -1,7 +1,8 @@
-"""The pieces of streamed answers: gathered into chunks of a useful size, and made of documents.
+"""Helpers for streamed responses: joining small pieces into chunks, reading ahead, and streaming documents.
 
-The producer of an answer is a plain iterator (documents of one snapshot) or an asynchronous one. Whoever takes its
-pieces closes it by `close_chunks`, also when the client went away or the producer failed.
+The *producer* of a streamed response is a plain or an asynchronous iterator over pieces of bytes. It often holds a
+snapshot. Whoever consumes it must therefore close it with `close_chunks`, even if the client has disconnected or the
+producer has failed.
 """
 
 from __future__ import annotations
@@ -50,7 +51,10 @@ async def gather(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterato
 
 
 async def made_in_thread(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
-    """Pieces of which one may take long. Their producer is closed at the end, once no thread is inside it."""
+    """Run a slow producer in a thread, one step ahead of the consumer.
+
+    The producer is closed at the end, once no thread is running it.
+    """
     loop = asyncio.get_running_loop()
     step = loop.run_in_executor(None, threads.gather, pieces)
 
@@ -70,7 +74,10 @@ async def made_in_thread(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
 
 
 async def read_ahead(stream: StreamResponse, size_bytes: int) -> Response | StreamResponse:
-    """Make the beginning of an answer, whose failure can still become the status. A shorter answer is then whole."""
+    """Produce the first `size_bytes` of a stream before anything is sent, so that an error can still set the status.
+
+    A stream that ends within that size becomes an ordinary `Response`.
+    """
     rest = as_async(stream.chunks)
     held: deque[bytes] = deque()
     size = 0
@@ -90,7 +97,7 @@ async def read_ahead(stream: StreamResponse, size_bytes: int) -> Response | Stre
 
 
 def at_once(pieces: Iterator[bytes]) -> Response | StreamResponse:
-    """As `read_ahead` for one chunk, which needs no task."""
+    """Read ahead by one chunk like `read_ahead`, but synchronously, so that no asyncio task is needed."""
     held, size = [], 0
     for piece in pieces:
         held.append(piece)
@@ -122,9 +129,9 @@ class _Begun(AsyncIterator[bytes]):
 
 
 def prefix_stream(request: Request, database: Database, between: bytes = b"") -> Iterator[bytes]:
-    """The documents that the query string asks for, in the order of their ids.
+    """Return the documents that the query string asks for, in the order of their ids.
 
-    between: joins the documents of a piece; without it each document is a piece.
+    With `between`, a piece holds several documents with that separator. Without it, each document is a piece.
     """
     return _scanned(_scan_of(request, database.snapshot(), ends_snapshot=True), between)
 
@@ -133,7 +140,7 @@ def prefix_stream(request: Request, database: Database, between: bytes = b"") ->
 def few_documents(request: Request, database: Database, behind: bytes) -> bytes | None:
     """Return all documents of `prefix_stream` if the event loop can read them at once, and otherwise None.
 
-    behind: follows each document.
+    `behind` is written after each document.
     """
     skips_many = request.number("start", 0) > LOOP_ITEMS_MAX or request.text("matches") or request.text("exclude")
     has_prefix = "startswith" in request.query  # otherwise the scan passes over any number of rows of other kinds
@@ -179,7 +186,10 @@ def _scanned(scan: SnapshotScan, between: bytes) -> Iterator[bytes]:
 
 
 def as_lines(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
-    """Bare documents: the Node client reads nothing else here. Only results of queries stand in an `Item`."""
+    """Yield the documents as JSON lines.
+
+    Unlike the results of queries, they are not wrapped in an `Item`: the Node.js client reads only bare documents here.
+    """
     try:
         for document in documents:
             yield b"".join((document, b"\n"))

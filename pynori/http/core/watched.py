@@ -1,4 +1,4 @@
-"""Records requests for the live watch and for the log levels debug and trace."""
+"""Reports finished requests to the monitor's live watches of traffic, and to the log at the levels debug and trace."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ def follow(traffic: Traffic, shared: Shared) -> None:
 
 
 def record(request: Request, status: int) -> None:
-    """Called with each response."""
+    """Add a request to the open watches, and log it if the log level asks for that. Called for each response."""
     server, route = request.server, request.route
     if "/monitoring/" in route.path or route.path.endswith(("/alerts", "/admin/requests", "/admin/slow-queries")):
         return  # a watch would see itself
     taken_ms = round((now_us() - request.began_us) / 1_000, 3)
     traffic = server.monitor.traffic
-    # The admin of a database sees no request of those who may not use it.
+    # A watch of one database shows only the requests of callers who may read that database.
     is_own = request.database_name and request.may(Permission.READ)
     if watches := traffic.watches(server.monitor.group_id(request.database_name) if is_own else ""):
         entry = {

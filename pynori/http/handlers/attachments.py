@@ -1,4 +1,8 @@
-"""Attachments: streamed in and out, whole or as a range, one or many."""
+"""The routes that upload, download and delete attachments, one or many at a time.
+
+Uploads are streamed. A small download is read at once, and a large one is streamed. A download may ask for a range of
+bytes. The *content* of an attachment is its bytes, which are stored apart from its name and found by their hash.
+"""
 
 from __future__ import annotations
 
@@ -156,7 +160,10 @@ def joined_response(database: Database, named: Sequence[NamedAttachment]) -> Res
 
 
 async def stream_many(database: Database, named: Sequence[NamedAttachment]) -> StreamResponse:
-    """Find the contents and hold them in one step of the event loop, so that none is swept in between."""
+    """Stream the listing and the contents of large attachments.
+
+    The contents are found and pinned without yielding to the event loop, so that none is cleaned up in between.
+    """
     with closing(database.snapshot()) as snapshot:
         listing, contents = find_many(snapshot, named)
     return await stream(database.contents, listing, [(content, 0, content.size_bytes) for content in contents])
@@ -199,7 +206,7 @@ def download(request: Request, find: Finder) -> Reply:
 
 
 def small_download(request: Request, database: Database, find: Finder) -> Response | None:
-    """None: the content is large. Any thread may call it."""
+    """Return the whole response to a download, or None if the content is large. Any thread may call it."""
     try:
         with DocumentSnapshot(database.store) as snapshot:
             response, span = planned(request, find(snapshot, request.required("id"), request.required("name")))
@@ -216,6 +223,7 @@ def small_download(request: Request, database: Database, find: Finder) -> Respon
 
 
 async def slow_download(request: Request, database: Database, find: Finder) -> Answer:
+    """Serve a download that is large, or that may have to wait for the disk."""
     if database.cold_reads.are_likely and (small := await asyncio.to_thread(small_download, request, database, find)):
         return small
     with closing(database.snapshot()) as snapshot:
@@ -228,7 +236,7 @@ async def slow_download(request: Request, database: Database, find: Finder) -> A
 
 
 def planned(request: Request, attachment: Attachment | None) -> tuple[Response, Span | None]:
-    """The response without its body, and the bytes that belong there."""
+    """Return the response without its body, and the span of the content that belongs in it, if any."""
     if attachment is None:
         return Response(404), None
     fields = etag_field(attachment.change_vector)
@@ -270,7 +278,10 @@ def wanted_range(request: Request, attachment: Attachment) -> tuple[int, int] | 
 
 
 async def stream(contents: Contents, beginning: bytes, spans: Sequence[Span]) -> StreamResponse:
-    """An answer that holds its contents from now on, so it stays whole when they are deleted. Raises: Corrupt."""
+    """Return a response that streams `beginning` and then the spans. Raises Corrupt if a content is missing.
+
+    The contents are pinned from now on, so the response stays complete even if the attachments are deleted.
+    """
     named = [content for content, _, _ in spans]
 
     async def pieces() -> AsyncGenerator[bytes, None]:
@@ -285,5 +296,5 @@ async def stream(contents: Contents, beginning: bytes, spans: Sequence[Span]) ->
                         yield chunk
 
     begun = pieces()
-    await anext(begun)
+    await anext(begun)  # Run up to the first `yield`, which pins the contents and checks that they exist.
     return StreamResponse(begun, size_bytes=len(beginning) + sum(end - start for _, start, end in spans))

@@ -1,4 +1,7 @@
-"""Backups by hand, the status of backup tasks, and the tasks of all databases. `tasks.py` defines those of one."""
+"""The routes for one-time backups, for running and inspecting backup tasks, and for server-wide backup tasks.
+
+The backup tasks of a single database are defined in `tasks.py`.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +59,8 @@ async def start(request: Request) -> Response:
         return answer
     plan = plan_of(task.stored)
     wanted = dict.fromkeys(plan.configuration.destinations, is_full)
-    # Like a scheduled run it belongs to the database's admins. The caller may be a node that has passed it on.
+    # The operation gets no owner, so that it belongs to the database's admins like a scheduled run. The caller may be
+    # only the node that has forwarded the request.
     run = server.backups.start_task(request.open_database(), plan, wanted)
     return _started(request, run.operation)
 
@@ -98,6 +102,7 @@ async def test_destinations(request: Request) -> Response:
 
 
 def _steered_task(request: Request, database: str) -> TaskDefinition:
+    """Return the backup task that the request names, after checking that the caller may start or delay it."""
     state = request.server.state
     task = known_task(state.records.shared(leading_group(state, database)), BACKUP, request.number("taskid", 0))
     request.note(database=plain_name(database), task=task.id)
@@ -106,7 +111,10 @@ def _steered_task(request: Request, database: str) -> TaskDefinition:
 
 
 async def _passed_on(request: Request, name: str, task: TaskDefinition, **query: str) -> Response | None:
-    """The answer of the node that is responsible for a task. None: this node has to act."""
+    """Forward the request to the node that is responsible for a task, and return its response.
+
+    Return None if this node has to act itself. The query key `here` keeps a request from being forwarded twice.
+    """
     state = request.server.state
     node = responsible_node(state.records.shared(leading_group(state, name)), task.id)
     if request.flag("here") or node in ("", state.node_tag, *state.away()):
@@ -163,7 +171,7 @@ async def _put(request: Request, given: dict[str, Any]) -> Response:
     task, state = named(BACKUP, given), request.server.state
     request.note(task=task["Name"])
     if (task["BackupEncryptionSettings"] or {}).get("EncryptionMode") == "None":
-        task["BackupEncryptionSettings"] = None  # a task for all must not lay the encrypted ones open
+        task["BackupEncryptionSettings"] = None  # encrypted databases must not get unencrypted backups from it
     if not task["Disabled"]:
         await admit_backup(request, configuration_of(task), None)
     await state.found()

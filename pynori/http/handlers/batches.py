@@ -157,7 +157,11 @@ class _Saving:
         return await settle(self._write_native(save, receipt))
 
     async def _write_declined(self, receipt: Receipt | None, error: BaseException) -> Response:
-        """Write the parsed commands, after the writer has declined a patch or given an error that ignores patches."""
+        """Retry a natively read batch with patches on the general path.
+
+        This is needed when the writer has declined a patch, or has failed with an error that does not account for
+        patches.
+        """
         if not isinstance(error, BadRequest | Conflict | OperationFailed):  # after these, surely nothing was written
             raise error
         waits = Waits.of(self._request)

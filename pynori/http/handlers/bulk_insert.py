@@ -1,10 +1,11 @@
-"""Bulk insert: one request streams any number of commands; they are committed in steps while they arrive.
+"""Bulk insert: one request streams any number of commands, which are committed in batches while they arrive.
 
-The body is one JSON array. Runs of whole commands are cut from what has arrived (`pynori_core.encoding`), read, and
-gathered in a batch; one batch is on its way to the disk while the next is gathered. Some clients never end the body:
-the closing bracket ends the insert. The operation keeps how it ended, for a client learns of a failure by asking.
+The body is one JSON array. An `ArrayFramer` finds the complete commands in the bytes that have arrived. They are parsed
+and added to a batch. While one batch is being written (it is *under way*), the next one is filled.
 
-The answer to a success has no body at all; clients take any body for a failure.
+The closing bracket ends the insert, because some clients never end the body. The insert is registered as an operation,
+from which a client learns of a failure by asking. A successful response has no body, because clients take any body for
+a failure.
 """
 
 from __future__ import annotations
@@ -109,7 +110,7 @@ async def outlast(commit: asyncio.Future[Any]) -> None:
 
 
 class Insert:
-    """One bulk insert under way."""
+    """The state of one running bulk insert."""
 
     def __init__(self, request: Request, database: Database, operation: Operation) -> None:
         self.request = request
@@ -123,7 +124,8 @@ class Insert:
         self.ends_series = False  # the last command has ended with SERIES_END
         self.first = True  # no command has been read yet
         self.batch = database.client_batch(request.id_separator(database))
-        # Keys of the ids in `batch` and in what is on its way: kept for those who ask whether a document is there.
+        # The keys of the ids in `batch` and in the batch under way. They are tracked only if `keeps_ids` is set, which
+        # is needed to skip unchanged documents and to choose free ids.
         self.keeps_ids = self.skip_unchanged
         self.batch_ids: set[bytes] = set()
         self.under_way_ids: set[bytes] = set()
@@ -137,7 +139,8 @@ class Insert:
         self.turn_end_ms = 0.0
         self.follows_content = False  # the next command stands behind the bytes of an attachment
         self.body: BulkBody | None = None  # once it runs
-        # What is no document, by its name in the progress; under EXTENDING, the number of its commands.
+        # Counts of attachments, counters and time series, by their names in TALLIES. The key EXTENDING counts the
+        # commands that have made them.
         self.batch_tallies, self.under_way_tallies, self.tallies = Counter[str](), Counter[str](), Counter[str]()
 
     async def run(self, stream: BodyStream) -> None:
@@ -160,7 +163,7 @@ class Insert:
                 if not self.framer.ended:
                     await self.take(data[offset : offset + step_bytes])
             await self.keep_budget()
-            # Whoever sends slowly does not wait for a full batch: what is there goes while the disk is free.
+            # For a slow client, do not wait for a full batch. Commit what has arrived while no write is running.
             if len(self.batch) and self.body.is_idle and (self.under_way is None or self.under_way.done()):
                 await self.commit()
         await self.commit()
@@ -168,6 +171,7 @@ class Insert:
         await self.end_of(stream)
 
     async def take(self, data: bytes) -> None:
+        """Parse the commands that this piece of the body completes, and add them to the batch."""
         if self.pieces_size > BULK_INSERT_COMMIT_SIZE_BYTES:
             await self.commit()  # so large a document needs a batch of its own
         is_large = self.pieces_size > LOOP_BODY_SIZE_BYTES_MAX  # the first command, which began in earlier pieces
@@ -199,14 +203,17 @@ class Insert:
         self.fetched = dict(zip(map(key, ids), await neighbours.fetch(ids), strict=True))
 
     async def give_way(self) -> None:
-        """Let other connections have their turn when this one has had its time."""
+        """Yield to the event loop if this insert has run for BULK_INSERT_TURN_MS since it last did."""
         clock = self.request.server.clock
         if clock.monotonic_ms() > self.turn_end_ms:
             await asyncio.sleep(0)
             self.turn_end_ms = clock.monotonic_ms() + BULK_INSERT_TURN_MS
 
     async def keep_budget(self) -> None:
-        """Claim what is in memory. Where room is short, all whole commands are written first. Raises: Overloaded."""
+        """Reserve the memory in use from the budget for bodies. Raises: Overloaded.
+
+        If the budget is short, all complete commands are written first.
+        """
         claim = claim_of(self.request)
         size_bytes = self.pieces_size + self.batch.size_bytes + self.under_way_bytes
         if not claim.fits(size_bytes):
@@ -229,7 +236,10 @@ class Insert:
         return commands_behind(self.cut_text(data))
 
     def cut_text(self, data: bytes) -> bytes:
-        """Their text, from the bracket or comma before the first one on."""
+        """Return the JSON of the commands that this piece completes, from the bracket or comma before the first one.
+
+        The rest is kept in `pieces`. Commas that the official clients leave out are inserted.
+        """
         end = self.framer.scan(data)
         if not end:
             if not self.framer.between:
@@ -309,7 +319,10 @@ class Insert:
             await self.commit()
 
     async def identify(self, *commands: BulkCommand) -> None:
-        """Put a free number in the place of each `|`. Whoever stores that document first makes the insert fail."""
+        """Replace the `|` at the end of each id with a free number.
+
+        If another client stores a document with that id first, the insert fails.
+        """
         if not self.keeps_ids:
             await self.commit()
             await self.confirm()  # from here on, an id is in the database or in one of the two sets
@@ -324,7 +337,7 @@ class Insert:
         return isinstance(foreign, ForeignDocument) and foreign.size_bytes > LOOP_BODY_SIZE_BYTES_MAX
 
     def is_unchanged(self, command: BulkCommand, id: str) -> bool:
-        """Whether the stored document says the same, and nothing on its way will change it."""
+        """Return whether a put equals the stored document, and no pending write of this insert will change that."""
         if key(id) in self.batch_ids or key(id) in self.under_way_ids:
             self.fetched.pop(key(id), None)
             return False
@@ -358,6 +371,7 @@ class Insert:
             self.batch_ids = set()
 
     async def confirm(self) -> None:
+        """Wait until the batch under way is committed, and update the operation's progress."""
         if self.under_way is not None:
             results = await asyncio.shield(self.under_way)  # cancelling the future would not stop the commit
             self.under_way = None
@@ -382,7 +396,7 @@ def lacks_number(command: BulkCommand) -> bool:
 
 
 def commands_behind(text: bytes) -> list[BulkCommand]:
-    """The commands behind the bracket or comma with which a text begins. Raises: as `read_commands`."""
+    """Parse the commands after the bracket or comma with which `text` begins. Raises: as `read_commands`."""
     return read_commands(b"".join((b"[", memoryview(text)[1:], b"]"))) if text else []
 
 

@@ -1,4 +1,9 @@
-"""CDC sinks: their definition, and the requests that look at a source before a task exists. `etl.py` has the rest."""
+"""The routes that define a CDC sink, and that inspect its source before the task exists.
+
+A CDC (change data capture) sink is a task that turns the changed rows of a PostgreSQL database into documents. It reads
+them through a replication slot and a publication at that source. `etl.py` has the routes that sinks share with ETL
+tasks.
+"""
 
 from __future__ import annotations
 

@@ -77,7 +77,7 @@ def who_am_i(request: Request) -> Response:
 
 
 def registry_of(request: Request) -> Registry:
-    """Raises: BadRequest on a server without TLS."""
+    """Return the certificate registry for a request. Raises BadRequest on a server without TLS."""
     if not request.server.secured:
         raise BadRequest("this server does not use certificates. Start it with Security.Certificate.Path.")
     from pynori.http.authentication.certificate_registry import Registry
@@ -86,7 +86,10 @@ def registry_of(request: Request) -> Registry:
 
 
 def checked_thumbprint(text: str) -> str:
-    """A mistyped thumbprint must not pass for that of a certificate which is gone. Raises: InvalidArgument."""
+    """Validate and normalize a thumbprint, or raise InvalidArgument.
+
+    Otherwise a mistyped one would be taken for that of a certificate that is already deleted.
+    """
     try:
         return thumbprint(text, sizes=(40,))
     except ValueError:

@@ -40,7 +40,7 @@ class Command(msgspec.Struct, rename="pascal"):
     command: str
     command_id: int | None = None
     param: str | int | None = None
-    params: list[str] | None = None  # in its place: the id of a document, and the name of something that it carries
+    params: list[str] | None = None  # instead of `param`: a document's id, and the name of one of its extensions
 
 
 def connect(request: Request) -> Upgrade:
@@ -144,7 +144,7 @@ class ChangesSocket(asyncio.Protocol, ABC):
         return self._caller.may_follow(self._database_name, owner)
 
     def send(self, message: bytes) -> None:
-        """Send a JSON object with the next message, unless it repeats the one before it."""
+        """Queue a JSON object for the next WebSocket message, unless it equals the one queued before it."""
         if not self._is_open:
             return
         if not self._waiting:
@@ -163,7 +163,7 @@ class ChangesSocket(asyncio.Protocol, ABC):
             self._write()
 
     def _flush(self) -> None:
-        """Send what waits. The empty array is the heartbeat."""
+        """Send the queued objects as one JSON array. An empty array is the heartbeat."""
         text = b"[%b]" % b",".join(self._waiting)
         self._waiting.clear()
         self._sent_at = self._loop.time()

@@ -1,4 +1,7 @@
-"""Connections of other nodes: an upgrade from HTTP to the frames of `runtime/net/channel.py`, for one operation."""
+"""Opens a channel for another node, by upgrading HTTP to the framed protocol of `runtime/net/channel.py`.
+
+The header `Pynori-Operation` says what the channel is for, such as replication. `Pynori-Hello` has its arguments.
+"""
 
 from __future__ import annotations
 
@@ -14,7 +17,7 @@ from pynori.runtime.net.channel import UPGRADE
 
 def open_channel(request: Request) -> Upgrade | Response:
     """Open a channel between nodes. It needs cluster admin; external replication needs database admin."""
-    # Before anything is begun for the caller: an operation may change this node.
+    # Check this first, because merely accepting an operation may change this node.
     if request.fields.get(b"upgrade", b"").lower() != UPGRADE.encode("ascii"):
         return Response(426, b"", field("Upgrade", UPGRADE), close=True)
     if request.caller.token_id:

@@ -1,8 +1,12 @@
-"""Cluster-wide batches with the checks of an ordinary one: expected change vectors, and documents that are only read.
+"""Cluster-wide batches that are checked like ordinary ones, against expected change vectors and documents read.
 
-The batch is refused for whatever the writer would refuse, as of a moment after the request came. An error says that
-nothing is stored, except for OutcomeNotKnown and TimeoutExpired. After those, or after a lost response, the client
-sends the same request with `settle`, which repeats the result or makes sure that the batch never commits.
+The instances first run the batch as a *trial* that is rolled back, and lock its documents. The cluster then agrees on
+it (`batch/agreement.py`). So the batch is refused for whatever the writer would refuse, as of some time after the
+request arrived.
+
+An error means that nothing is stored, except for OutcomeNotKnown and TimeoutExpired. After those, or after a lost
+response, the client sends the same request with the query key `settle`. That either repeats the result, or makes sure
+that the batch never commits.
 """
 
 from __future__ import annotations
@@ -103,6 +107,7 @@ class _CheckedBatch:
 
     @with_our_errors
     def _make_trial(self, positions: Sequence[int]) -> Batch:
+        """Build the batch that an instance tries out. `positions` index the checks followed by the writes."""
         trial = Batch()
         for position in positions:
             if position < len(self._checks):

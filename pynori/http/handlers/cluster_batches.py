@@ -1,4 +1,12 @@
-"""Batches on which the whole cluster agrees: documents and compare-exchange values, all or nothing."""
+"""Cluster-wide transactions: batches of documents and compare-exchange values that are committed through Raft.
+
+`admit` validates the batch and builds its `Proposal`. `agree` has the cluster commit that, which yields its raft index.
+`apply_here` waits until the local instance, or each affected shard, has applied it, and collects the results. A result
+is a `Seen`, which describes the stored version, if the document arrived from another instance first or the request is a
+repetition.
+
+`batch/proposal.py` explains the guards that protect the documents.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +58,7 @@ def is_long_request(request: Request) -> bool:
 
 
 async def admit(request: Request, commands: Sequence[AnyCommand]) -> Proposal:
-    """Return the proposal of a batch, or refuse it now. What the cluster has agreed on cannot be refused."""
+    """Validate a batch and return its proposal. All refusals must happen now, because a committed batch is final."""
     opened = request.open_database()
     adds, names, beside = await gil.run(is_long_request(request), partial(survey, commands))
     if adds and (opened.shard.instance is None or any(isinstance(command, PutValue) for command in commands)):
@@ -206,7 +214,7 @@ def register_calls(server: Server) -> None:
 
 
 def survey(commands: Sequence[AnyCommand]) -> tuple[bool, dict[int, str], set[bytes]]:
-    """Whether the commands add something, the ids that need a number by their places, and the keys of all ids.
+    """Return whether the commands store anything, the ids that need a number by position, and the keys of all ids.
 
     The keys serve to choose free numbers, so they are left out if no id needs one.
     """
@@ -231,7 +239,7 @@ def propose_all(commands: Sequence[AnyCommand], proposal: Proposal) -> None:
 
 
 def answer(commands: Sequence[AnyCommand], index: int, applied: Sequence[CommandResult | Seen]) -> Response:
-    """applied: the results of the commands for documents."""
+    """Build the response. `applied` has the results of the commands for documents."""
     writes = [command for command in commands if isinstance(command, DOCUMENT_COMMANDS)]
     documents = starmap(document_answer, zip(writes, applied, strict=True))
     values = (command.answer(index) for command in commands if isinstance(command, ValueCommand))

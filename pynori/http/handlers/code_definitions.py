@@ -65,7 +65,7 @@ async def put(request: Request, kind: str, check: Callable[[Request, Definition]
 
 
 async def remove(request: Request, kind: str) -> Response:
-    """It succeeds also when there is nothing to remove, as in RavenDB."""
+    """Unregister an analyzer or a sorter. As in RavenDB, it succeeds even if there is nothing to remove."""
     name = request.required("name")
     _, found = await request.server.state.definitions.unregister(kind, existing_database(request), name)
     if found:

@@ -1,4 +1,8 @@
-"""Compare-exchange values of a database: read, listed, put and deleted by index."""
+"""The routes that read, list, put and delete the compare-exchange values of a database.
+
+These values are stored in the cluster's state. Each has an *index* as its version, and a write succeeds only if it
+names the current one.
+"""
 
 from __future__ import annotations
 
@@ -61,7 +65,7 @@ def values(request: Request) -> Response | StreamResponse:
 
 
 def listed(database: Database, read: Callable[[int, int, str], list[bytes]], skip: int, size: int) -> Iterator[bytes]:
-    """The body of a list, a bounded number of values at a time: there may be any number of them."""
+    """Yield the JSON of a list of values. They are read a few at a time, because there may be any number of them."""
     yield b'{"Results":['
     separator, after = b"", ""
     while size > 0:
@@ -97,7 +101,7 @@ async def delete(request: Request) -> Response:
 
 
 def finder(state: ClusterState, database_name: str) -> Callable[[str], dict[str, Any] | None]:
-    """What reads one value of a database as clients see it; None when there is none. May be called in any thread."""
+    """Return a function that reads one value of a database as clients see it, or None. Any thread may call it."""
 
     def find(key: str) -> dict[str, Any] | None:
         try:

@@ -1,8 +1,8 @@
-"""The admin console, as far as the test drivers of the official clients use it: a table of their scripts.
+"""Emulates RavenDB's admin console, as far as the test drivers of the official clients use it.
 
-No script is run: a text that is one of these is recognised, everything else is refused. It is open only on a server
-that was started with Features.Availability=Experimental and listens on an address of its own machine alone, for it can
-stop the server.
+No script is executed. The table SCRIPTS recognizes the few scripts that those drivers send, and maps each to a Python
+function. Anything else is refused. Because the console can stop the server, it is available only with
+Features.Availability=Experimental, and only if the server listens on a loopback address.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ async def dispose(request: Request, match: re.Match[str]) -> None:
 
 
 def _script(text: str) -> re.Pattern[str]:
-    """A script with its variable parts as groups in <...>; blanks count as one."""
+    """Compile a script into a pattern. Each `<name=regex>` becomes a named group, and the rest must match literally."""
     parts = re.split(r"<(\w+=[^>]*)>", text)
     return re.compile(
         "".join(

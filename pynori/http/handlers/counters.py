@@ -148,7 +148,7 @@ def counters_response(lists: list[bytes]) -> Response:
 
 
 def check_listings(database: Database, documents: Sequence[DocumentOperations]) -> None:
-    """Refuse operations whose `GetAll` could list more counters than one answer may hold. Raises: LimitExceeded."""
+    """Raise LimitExceeded if the `GetAll` operations could list more counters than one response may hold."""
     made = Counter[bytes]()  # by the key of a document: the request has made at most so many counters
     count = 0
     with closing(database.snapshot()) as snapshot:

@@ -1,4 +1,8 @@
-"""Databases as a whole: create, delete and list them, change their settings and topology, disable and lock them."""
+"""The routes that create, delete, list, disable and lock databases, and that change their settings and topology.
+
+A database's *record* is its definition in the cluster's state. Its *topology* lists the nodes that have an instance of
+it. The first functions here compare a record that a client has sent back with the stored one.
+"""
 
 from __future__ import annotations
 
@@ -44,12 +48,13 @@ from pynori.server.sharding.status import shown_record, summary
 
 # The server alone writes these, and clients send them back in another form.
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")
+# The parts of a record that must come back unchanged in an update.
 FIXED = [
     name
     for name in (*DEFAULTS, *NULLABLE, "Topology", "SchemaValidation", *MISSING_TASKS)
     if name not in ("Settings", "Disabled", *BOOKKEEPING)
 ]
-# Properties within those parts that are a change also where the stored record lacks them, or one of their keys.
+# Within those parts, added properties are normally ignored. Adding one of these, or a key in one, counts as a change.
 ADDABLE = (
     "Collections",
     "Default",
@@ -90,7 +95,10 @@ def _update_as_shown(shown: Record, given: Record, etag: int, stored: Record) ->
 
 
 def _differs(old: Any, new: Any) -> bool:
-    """Each client drops properties that it does not know, and adds its own; those do not count."""
+    """Return whether a client has changed a part of the record.
+
+    Each client drops properties that it does not know and adds its own, so such differences are ignored.
+    """
     if isinstance(old, dict) and isinstance(new, dict):
         known = _folded(old)
         if any(_adds(known.get(name.upper()), new.get(name)) for name in ADDABLE):
@@ -218,7 +226,7 @@ async def preview_deletion(request: Request) -> Response:
 
 
 def seconds(span: object, default: float) -> float:
-    """Seconds of a time span, "00:00:15" or milliseconds; the default when it is longer, or no time span."""
+    """Convert a duration, "00:00:15" or milliseconds, to seconds. Return `default` if it is longer or invalid."""
     if isinstance(span, int | float) and not isinstance(span, bool):
         return min(max(span / 1_000, 0.0), default)
     if not isinstance(span, str):
@@ -357,7 +365,7 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
     databases = request.server.databases
     unloaded = databases.unloaded.get(name.lower())
     try:
-        # A list is no use of a database: it neither loads one nor keeps it loaded.
+        # Listing a database does not count as using it, so this neither loads it nor keeps it loaded.
         opened, _ = databases.look_up(name.lower())
         statistics = unloaded.statistics if unloaded else (opened or databases.find(name)).database.statistics()
     except DatabaseNotRelevant:

@@ -1,7 +1,8 @@
-"""The debug package: one zip with a folder of reports for each node, made to be given to somebody else.
+"""Builds the debug package: a zip file with a folder of reports for each node, which is meant to be shared.
 
-It must hold no secret and nothing of a document. So it has no requests, no parameters and no literals of queries. An
-error of a script or of a task's target may quote a document, so a message about a database ends before its cause.
+It must contain no secret and nothing from a document. So it has no requests, and the parameters and literals of queries
+are removed. An error from a script or from a task's target may quote a document. A message about a database is
+therefore cut off before its *cause*, the text after the first colon, unless its source is in `_HARMLESS`.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ _FRAME = re.compile(r'^  File "[^"]+\.(?:py|pyx)", line \d+, in [\w<>.]+$', re.M
 
 
 async def build(server: Server, tags: list[str] | None) -> bytes:
-    """tags: of the nodes to include; None: all. A node that does not respond gets a file that says so."""
+    """Return the zip for the nodes in `tags`, or for all if None. A node that does not respond gets an error file."""
     files: dict[str, Any] = {"cluster.json": _cluster(server)}
 
     async def collect(tag: str) -> None:
@@ -69,6 +70,7 @@ def _without_cause(text: str) -> str:
 
 
 def _with_cause(text: str, is_of_database: bool) -> str:
+    """Remove the users and query strings of URLs from a message, and quoted text if it is about a database."""
     text = _URL_QUERY.sub(rf"\1?{REMOVED}", without_users(text))
     return _NAMED.sub(f"'{REMOVED}'", text) if is_of_database else text
 

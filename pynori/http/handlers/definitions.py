@@ -1,4 +1,8 @@
-"""Returns a definition with its version, and makes the routes that change one obey `If-Match` and `If-None-Match`."""
+"""Returns a definition with its version, and makes the routes that change one obey `If-Match` and `If-None-Match`.
+
+A definition is a part of the configuration, such as an index or a task; see `core/definition_kinds.py`. The table
+CHANGES lists the routes that change one, and `with_conditions` wraps their handlers.
+"""
 
 from __future__ import annotations
 
@@ -72,6 +76,7 @@ def with_conditions(route: Route) -> Route:
 
 
 async def _change_if(request: Request, handler: Handler, kind_name: str, name: str) -> Answer:
+    """Run a handler under the condition that the definition has the version that the request expects."""
     database, state = request.database_name, request.server.state
     if kind_name == "conflict-solver":  # its route has the database in the query string
         database = state.sharded.record_name(request.named_database())

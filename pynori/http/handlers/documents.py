@@ -1,4 +1,8 @@
-"""Single documents: read by id, list by prefix or by recency, write, delete."""
+"""The routes that read documents by id, list them by prefix or by recency, and write or delete a single one.
+
+A *load* reads documents by id, together with what they include. A small load is served on the event loop. `load_large`
+streams any other from a snapshot. When `cold_reads` expects the pages not to be in memory, a thread fetches them first.
+"""
 
 from __future__ import annotations
 
@@ -54,8 +58,9 @@ from pynori.limits import (
 
 NOT_FOUND_ETAG = "404 Response"  # what clients remember as the etag of a document that was not there
 FindValue = Callable[[str], dict[str, Any] | None]
-# Gives members of the answer for the ids of the documents that were found. It runs once for adjacent keys.
-# With True it runs on the event loop, and raises LimitExceeded rather than take long.
+# Returns further members of the response, given the ids of the documents that were found. If its last argument is
+# True, it is running on the event loop, and raises LimitExceeded rather than take long. LOAD_INCLUDES maps query keys
+# to these functions, and adjacent keys with the same function cause only one call.
 LoadInclude = Callable[[Request, DocumentSnapshot, Sequence[str], bool], dict[str, Any]]
 
 LOAD_INCLUDES: dict[str, LoadInclude] = {
@@ -97,6 +102,7 @@ def check_load(ids: Sequence[str], includes: Sequence[str]) -> None:
 
 
 def load(request: Request, database: Database, ids: list[str], is_fetched: bool = False) -> Reply:
+    """Respond to a load by ids. `is_fetched` says that a thread has already brought the documents into memory."""
     query = request.query
     includes = query.get("include") or []
     check_load(ids, includes)
@@ -119,7 +125,7 @@ def load(request: Request, database: Database, ids: list[str], is_fetched: bool 
     if "cmpxchg" in query:
         if len(loaded.body) > LOOP_BODY_SIZE_BYTES_MAX:
             return load_large(request, database, ids)
-        # No ETag: what is included moves without the documents.
+        # There is no ETag, because the included values can change while the documents do not.
         find = compare_exchange.finder(request.server.state, request.database_name)
         return Response(200, with_values(loaded.body, query["cmpxchg"], find))
     return tagged_response(request, loaded.body, loaded.etag)
@@ -151,7 +157,7 @@ def with_extensions(request: Request, database: Database, ids: list[str], loaded
 
 
 async def load_large(request: Request, database: Database, ids: list[str]) -> Answer:
-    """The same answer as a stream."""
+    """Stream the response to a load that is too large for the event loop."""
     guards: Guards = {}
     if request.text("txmode") == "ClusterWide":
         guards = await asyncio.to_thread(request.open_database().transactions.orphaned_guards, ids)
@@ -171,7 +177,7 @@ async def load_large(request: Request, database: Database, ids: list[str]) -> An
 
 @with_our_errors
 def outline(request: Request, snapshot: DocumentSnapshot, ids: list[str]) -> tuple[str, list[str], bytes]:
-    """The etag of a load, the ids of its included documents, and the members for what its documents carry."""
+    """Return the etag of a load, the ids of its included documents, and the JSON members of its included extensions."""
     etag, included = snapshot.outline(ids, request.texts("include"))
     if INCLUDE_KEYS.isdisjoint(request.query):
         return etag, included, b""
@@ -180,7 +186,7 @@ def outline(request: Request, snapshot: DocumentSnapshot, ids: list[str]) -> tup
 
 
 def extension_members(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str], on_loop: bool = False) -> bytes:
-    """The members that the request asks for, each behind a comma."""
+    """Return the JSON members for the included revisions, counters and time series, each preceded by a comma."""
     found = list({head.id: None for head in map(snapshot.head, ids) if head is not None})
     members: dict[str, Any] = {}
     query, last = request.query, None
@@ -193,7 +199,7 @@ def extension_members(request: Request, snapshot: DocumentSnapshot, ids: Sequenc
 async def load_pieces(
     request: Request, snapshot: DocumentSnapshot, ids: list[str], included: list[str], ending: bytes, guards: Guards
 ) -> AsyncIterator[bytes]:
-    """The body of a load. Closes the snapshot. ending: further members."""
+    """Yield the body of a load, and close the snapshot. `ending` has further JSON members for the end of it."""
     paths = request.texts("cmpxchg")
     keys: dict[str, None] = {}
 

@@ -1,4 +1,9 @@
-"""ETL tasks of all kinds: their definition, resets and retries, and their statistics."""
+"""ETL tasks of all kinds: their definition, resets and retries, and their statistics.
+
+The handlers only edit a task's definition in the database's record, and the node that runs the task reacts to that.
+Each script of a task runs as a *pipeline*. Raising a pipeline's *generation* makes it start again from the beginning.
+Raising the task's counter of retries or discards makes it retry or forget its failed documents.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""A database as a stream of documents or as the lines of `pynori export`, and the import of the other lines."""
+"""Streams a database's documents, or the lines of `pynori export`, and imports the lines that are not documents.
+
+Those other lines hold attachments, counters, time series and revisions.
+"""
 
 from __future__ import annotations
 

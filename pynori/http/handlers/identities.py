@@ -1,8 +1,13 @@
-"""Numbers for new ids: identities of the cluster, such as users/1, and HiLo ranges, from which clients make ids.
+"""Numbers for new ids: cluster-wide identities, as in users/1, and HiLo ranges, from which clients make their own ids.
 
-The cluster agrees on each number, so it is given once. It knows nothing of documents that came with a number of their
-own. So the node that writes passes over numbers that have a document, and writes only where there is none. When another
-write was faster, it takes the next number.
+An identity is a counter in the cluster's state, so each number is given out only once. But a user may already have
+stored a document under such an id by hand, which the cluster does not know. So the writing node skips numbers that have
+a document, and writes with the condition that none exists. If another write was faster, it takes the next number.
+
+A cluster-wide batch may be sent twice, and must get the same ids both times. The functions named `..._repeatably`
+therefore take each number under a request id that is derived from that of the batch.
+
+Throughout, `beside` holds the keys of ids that are about to be written, and so are not free.
 """
 
 from __future__ import annotations
@@ -37,7 +42,7 @@ async def take_next(request: Request) -> Response:
 
 
 async def take_free(request: Request, database: Database, name: str, request_id: str = "") -> int:
-    """The next number of an identity under which no document lies."""
+    """Take numbers of an identity until one has no document, and return that number."""
     identities = request.server.state.identities
     prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
     value = await identities.take(request.database_name, name, request=request_id)
@@ -81,7 +86,7 @@ async def _take_one(request: Request, database: Database, name: str, beside: Con
 async def resolve_identities(
     request: Request, database: Database, names: Sequence[str], beside: Container[bytes] = ()
 ) -> list[str]:
-    """The ids that `resolve_identity` gives one after the other. The cluster agrees on their numbers in ranges."""
+    """Return an id for each name, as `resolve_identity` would, but take the numbers from the cluster in ranges."""
     separator = database.id_separator
     counts = await _sized(len(names), lambda: Counter(name for name in names))  # a generator lets other threads run
     spellings: dict[str, list[str]] = {}
@@ -109,22 +114,22 @@ async def _take_many(
         first = await identities.take(request.database_name, name, wanted)
         numbers = range(first, first + wanted)
         found += compress(numbers, await _are_free(database, prefix, numbers, beside))
-        if len(found) < count:  # a long row of documents is passed over at once
+        if len(found) < count:  # `_take_one` skips a long run of existing documents in one step
             found.append(await _take_one(request, database, name, beside))
     return found
 
 
 async def _sized(count: int, work: Callable[[], Result]) -> Result:
-    """Do the work for so many ids: for many in a thread."""
+    """Run `work` on `count` ids, in a thread if they are many."""
     return await gil.run(count > limits.GIL_STEP_ITEMS, work)
 
 
 async def _take_one_repeatably(
     request: Request, database: Database, name: str, place: int, beside: Container[bytes]
 ) -> int:
-    """Take a free number in a request that the cluster does once: a repetition gets the number of the first time.
+    """Take a free number, in such a way that a repetition of the request gets the same one.
 
-    place: of the command within the request. Each number is taken under an id that follows from the request's.
+    `place` is the position of the command in the request. Each attempt has a request id made from it.
     """
     whole = request.raft_request_id()
     identities = request.server.state.identities
@@ -163,9 +168,10 @@ async def resolve_all_repeatably(
 async def _take_repeatably(
     request: Request, database: Database, name: str, places: list[int], beside: Container[bytes]
 ) -> list[int]:
-    """A number for each place. The first one passes over a long row of documents, and the others are one range.
+    """Take a number for each position in `places`, in such a way that a repetition of the request gets the same ones.
 
-    A place whose number is not free takes another one under an id of its own, by which a repetition knows it.
+    The first number is taken alone, which skips any long run of existing documents. The others are taken as one range.
+    If one of them is not free, its replacement is taken under a request id of its own, by which a repetition finds it.
     """
     identities, whole = request.server.state.identities, request.raft_request_id()
     prefix = name.removesuffix(IDENTITY_SUFFIX) + database.id_separator
@@ -195,9 +201,9 @@ async def write_identified(
     request: Request, database: Database, names: Sequence[str], write: Callable[[Sequence[str]], Awaitable[Result]],
     beside: Container[bytes] = (),
 ) -> Result:  # fmt: skip
-    """Call `write` with an id for each name, such as `users|`; again with others while it meets a document there.
+    """Call `write` with a new id for each name, such as `users|`, and retry with other ids if some are in use.
 
-    `write` writes all or nothing, and expects that there is no document of these ids. beside: as in resolve_identity.
+    `write` must be atomic, and must raise ConcurrencyError if one of the documents exists.
     """
     ids = await resolve_identities(request, database, names, beside)
     for _ in range(limits.IDENTITY_TRIES_MAX):

@@ -55,7 +55,10 @@ async def post(request: Request) -> Response | StreamResponse:
 
 
 def options_of(request: Request) -> ImportOptions:
-    """Raises: InvalidArgument, also for an unknown key: a misspelled dry-run must not store anything."""
+    """Parse the import options in the query string, or raise InvalidArgument.
+
+    An unknown key is an error too, because a misspelled `dry-run` must not store anything.
+    """
     known = [*OWN_KEYS, *(option.name for option in OPTIONS)]
     for key in request.query:
         if key not in known:
@@ -67,7 +70,10 @@ def options_of(request: Request) -> ImportOptions:
 
 
 class Upload:
-    """One import, and its observer. It is made on the loop, and used in its thread."""
+    """One import of an uploaded file. It is created on the event loop, and `run` is called in a thread.
+
+    It is also the importer's observer, which gets the calls `begun`, `note`, `progress` and `reject`.
+    """
 
     def __init__(self, request: Request, options: ImportOptions, operation: Operation) -> None:
         self._request = request

@@ -1,4 +1,4 @@
-"""Indexes as workers: pause and resume, enable and disable, lock them, set their priority."""
+"""The routes that pause, resume, enable, disable, lock and replace indexes, and that set their priority."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A look into indexes: the test run of a definition, the map-reduce tree, and the fields that have terms."""
+"""The routes that inspect indexes: a test run of a definition, the map-reduce tree, and the fields that have terms."""
 
 from __future__ import annotations
 

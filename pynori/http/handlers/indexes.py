@@ -153,9 +153,10 @@ def find_field(snapshot: IndexSnapshot, name: str) -> IndexField | None:
 
 
 def listed_terms(snapshot: IndexSnapshot, field: int, after: str, last: Term, limit: int) -> list[Term]:
-    """Up to `limit` terms that follow `last`, whose text is `after`; "": from the first."""
+    """Return up to `limit` terms after the term `last`, whose text is `after`. If that is empty, start at the first."""
     found: list[Term] = []
-    skips_null = bool(after) and last is None  # null is the first term of all, and to begin behind None is to begin
+    # Null is the first term, but `after=None` means "from the start". To continue after null, drop the first result.
+    skips_null = bool(after) and last is None
     while len(found) < limit:
         count = min(limit - len(found), INDEX_TERMS_PAGE_MAX)
         page = snapshot.terms(field, after=last, limit=count + skips_null)
@@ -167,7 +168,7 @@ def listed_terms(snapshot: IndexSnapshot, field: int, after: str, last: Term, li
 
 
 def listed_ids(snapshot: IndexSnapshot, after: str, limit: int) -> list[Term]:
-    """The same for the ids of the indexed documents, in lower case."""
+    """Return up to `limit` ids of indexed documents that follow `after`, in lower case and in order."""
     entries = snapshot.distinct_documents(snapshot.documents_between(lower(after) or None, None, include_low=False))
     pages = (entries[start : start + INDEX_TERMS_PAGE_MAX] for start in range(0, len(entries), INDEX_TERMS_PAGE_MAX))
     return [*heapq.nsmallest(limit, (lower(id) for page in pages for id in snapshot.documents(page)))]

@@ -1,4 +1,4 @@
-"""All instances of a database in one response, whichever node is asked."""
+"""Reports on all instances of a database in one response. The node that is asked collects the reports of the others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Items for Pynori's own client: changes for a watch, versions after a lost answer, and parcels for `pynori copy`."""
+"""Routes that only Pynori's own client uses, to read and write a database's stream of items.
+
+They serve three purposes: pages of changes for a watch, the versions of documents for a client that has lost the
+response to a write, and *parcels* for `pynori copy`. A parcel is a run of items with their versions, encoded in
+MessagePack.
+"""
 
 from __future__ import annotations
 

@@ -49,12 +49,15 @@ def status_label(outcome: object) -> str:
 
 
 def scope_of(namespace: bytes) -> str:
-    """Return the name under which a certificate has its permission for a namespace, or for the hashed keys."""
+    """Return the name under which a caller holds its permission for a namespace.
+
+    The empty namespace stands for the hashed keys, which are those outside of any namespace.
+    """
     return NAMESPACE_PREFIX + namespace.decode("ascii") if namespace else KEYS
 
 
 def lacks(caller: Caller, permission: Permission, scope: str = KEYS) -> str:
-    """The message for a caller who may not do this with keys."""
+    """Return the error message for a caller who lacks a permission for the key-value service."""
     what = f"the permission '{permission.text}' for '{scope}'"
     what = "the clearance of an operator" if permission >= Permission.OPERATOR else what
     return f"{caller.title} lacks {what}, which this call of the key-value service needs"

@@ -1,4 +1,4 @@
-"""The operation of the key-value service: its shards, their transfers, snapshots and restores."""
+"""The routes that administer the key-value service: the status of its shards, transfers, snapshots and restores."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def _service(request: Request) -> KvService:
 
 
 def _configuration(body: Mapping[str, Any]) -> Configuration:
-    """It has one destination, or none for the node's default folder."""
+    """Parse the backup settings in a body. They may name one destination, or none for the node's default folder."""
     kinds = destination_kinds(body)
     if len(kinds) > 1:
         raise InvalidArgument(f"this request must have one destination, got {', '.join(kinds)}")
@@ -138,6 +138,7 @@ def _result(made: Made) -> dict[str, Any]:
 def _started(
     request: Request, kind: str, description: str, work: Callable[[Progress], Awaitable[dict[str, Any]]]
 ) -> Response:
+    """Run `work` in the background as an operation of the server, and respond with the operation's id."""
     server = request.server
     operation = request.start_operation(server.operations, kind, description)
 

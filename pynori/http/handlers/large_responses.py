@@ -1,7 +1,7 @@
-"""Loads and listings that are too large for one piece: their documents are read from one snapshot while they are sent.
+"""Streams loads and listings that are too large for one piece, from one snapshot.
 
-A large document is read when the budget for answers has room for it. So clients that read slowly hold a bounded amount
-of memory together, and small documents never wait.
+A large document is read only when the memory budget for responses has room for it. All slow clients together therefore
+hold a bounded amount of memory, and small documents never wait.
 """
 
 from __future__ import annotations
@@ -27,14 +27,17 @@ async def document_pieces(
     request: Request, snapshot: DocumentSnapshot, entries: Iterable[tuple[bytes, str]], metadata_only: bool = False,
     seen: Callable[[bytes], None] | None = None,
 ) -> AsyncGenerator[bytes, None]:  # fmt: skip
-    """For each (text, id) the text, then the document or null. seen: gets each of these. Raises: Overloaded."""
+    """For each (text, id) in `entries`, yield the text and then the document's JSON, or null. Raises: Overloaded.
+
+    `seen` is called with the JSON of each document.
+    """
     claim = Claim(request.listener.answers, request.database_name)
     held = bytearray()
     try:
         for count, (text, id) in enumerate(entries, 1):
             held += text
             found = snapshot.json(id, metadata_only, BUDGET_FREE_SIZE_BYTES)
-            is_large = isinstance(found, int)
+            is_large = isinstance(found, int)  # for a document above that limit, `json` returns only its size
             if isinstance(found, int):
                 await claim.hold(found, is_held=False)
                 if found > LOOP_BODY_SIZE_BYTES_MAX:
@@ -58,7 +61,7 @@ async def document_pieces(
 
 
 def with_commas(ids: Iterable[str]) -> Iterator[tuple[bytes, str]]:
-    """The entries of an array."""
+    """Return the entries of a JSON array for `document_pieces`: each id with the comma that precedes it."""
     return ((b"," if place else b"", id) for place, id in enumerate(ids))
 
 
@@ -66,9 +69,10 @@ def listing(
     request: Request, database: Database, fields: bytes, whole: Callable[[DocumentReader], bytes],
     scan: Callable[[DocumentSnapshot], SnapshotScan], metadata_only: bool = False, skips_many: bool = False,
 ) -> Reply:  # fmt: skip
-    """The answer that `whole` makes; when that is too large, the same documents as `scan` finds them.
+    """Respond with the list that `whole` builds or, if that is too large, stream the same documents from `scan`.
 
-    skips_many: even a short answer may take long, so a thread makes it. So it does while reads wait for the disk.
+    `skips_many` says that even a short response may take long. It is then built in a thread, as it is when reads are
+    likely to wait for the disk.
     """
     if skips_many or database.cold_reads.are_likely:
         return asyncio.to_thread(_listing, request, database, fields, whole, scan, metadata_only)

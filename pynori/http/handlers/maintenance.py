@@ -1,4 +1,8 @@
-"""What an operator changes in a running cluster: where databases and tasks are, replication, checkpoints, journals."""
+"""The routes with which an operator maintains a running cluster.
+
+They replace and drain nodes, move databases and tasks, repair an instance, pause replication, run checkpoints and move
+journals.
+"""
 
 from __future__ import annotations
 

@@ -156,7 +156,7 @@ async def _report(request: Request, name: str, **arguments: Any) -> Response:
 
 
 def _question(name: str, **arguments: Any) -> Question:
-    from pynori.server.monitor.reports import Question  # a server that nobody asks does without the reports
+    from pynori.server.monitor.reports import Question  # imported only when a report is first asked for
 
     return Question(name, **arguments)
 
@@ -171,7 +171,7 @@ def _cursor(request: Request) -> int | None:
 
 
 def _database(request: Request) -> str | None:
-    """That of the path, which need not be on this node."""
+    """Return the name of the database in the path, or None. The database need not be on this node."""
     if request.database_name and not request.server.monitor.group_id(request.database_name):
         raise DatabaseDoesNotExist(request.database_name)
     return request.database_name or None

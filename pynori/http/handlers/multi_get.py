@@ -1,7 +1,8 @@
-"""Several requests in one: they run in order, and each has its own status in the answer.
+"""Multi-get: several inner requests in one. They run in order, and each has its own status in the response.
 
-Inner requests that have their responses at once cost no task. A large answer is streamed: the next request runs when
-the client has read the answers before it.
+As long as the inner handlers respond at once and the response is small, `post` builds it without an asyncio task.
+Otherwise `rest_of` takes over. It streams a large response, and runs the next inner request only when the client has
+read the earlier results.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from pynori.limits import (
     WHOLE_ANSWER_SIZE_BYTES_MAX,
 )
 
-# What is not there is told in the form of a load: the Node client parses the result of a lazy load whatever its status.
+# The body for a missing document. The Node.js client parses the result of a lazy load whatever its status is.
 MISSING = b'{"Results":[null],"Includes":{}}'
 JAVA_AGENT = b"apache-httpclient/"
 OPENING = b'{"Results":['
@@ -39,7 +40,7 @@ STREAM = Body.STREAM  # a member of an enum is slow to look up
 
 
 class Entry(msgspec.Struct, rename="pascal", gc=False):
-    """An inner request. What is wrong with its fields is its own failure."""
+    """An inner request. Its fields are validated later, so that an invalid one fails only this request."""
 
     url: Any = None
     query: Any = None
@@ -74,7 +75,7 @@ def post(request: Request) -> Reply:
 
 
 def entries_of(request: Request) -> list[Entry]:
-    """Raises: InvalidArgument, LimitExceeded."""
+    """Parse the inner requests of the body. Raises: InvalidArgument, LimitExceeded."""
     if request.values is not None:  # a long body is refused by the values that a thread has made, if it can be
         check_entries(request.json_object().get("Requests"))
     check_values(request.body)
@@ -106,7 +107,10 @@ def result_end(answer: Response | StreamResponse) -> bytes:
 async def rest_of(
     outer: Request, made: list[bytes], entries: list[Entry], first: Awaitable[Response | StreamResponse]
 ) -> Response | StreamResponse:
-    """made: the opening and the results so far. first: the answer to the first of the entries that are left."""
+    """Finish a multi-get asynchronously, with the inner requests that are left in `entries`.
+
+    `made` has the opening of the body and the results so far. `first` gives the response to `entries[0]`.
+    """
     return await read_ahead(StreamResponse(pieces(outer, made, entries, await first)), WHOLE_ANSWER_SIZE_BYTES_MAX)
 
 
@@ -120,7 +124,7 @@ async def pieces(
         except IndexDoesNotExist as error:
             if size <= WHOLE_ANSWER_SIZE_BYTES_MAX:
                 raise
-            answer = error_response(error, str(entry.url))  # the status of the whole is out
+            answer = error_response(error, str(entry.url))  # too late to change the outer status
         if isinstance(answer, Response):
             whole, before = before + whole_result(answer, place), b""
             size += len(whole)
@@ -140,13 +144,13 @@ async def pieces(
 
 
 def begin(outer: Request, entry: Entry) -> tuple[Request, Reply]:
-    """Call the handler of one inner request. Its failure is its own answer."""
+    """Call the handler of one inner request. An error becomes the response of that request alone."""
     inner = outer
     try:
         inner = inner_request(outer, entry)
         reply = call_long(inner) if len(inner.body) > LOOP_BODY_SIZE_BYTES_MAX else inner.route.call(inner)
     except IndexDoesNotExist:
-        raise  # clients expect it of the whole
+        raise  # clients expect this error to fail the whole multi-get
     except Exception as error:
         return inner, error_response(error, str(entry.url))
     return inner, as_load(inner, reply) if type(reply) is Response and reply.status == 404 else reply
@@ -180,7 +184,7 @@ async def finish(outer: Request, entry: Entry, begun: tuple[Request, Reply] | No
 
 
 async def collect(stream: StreamResponse) -> Response | StreamResponse:
-    """A streamed answer as a whole, or begun when it is large."""
+    """Read a streamed inner response into memory. A large one stays a stream."""
     return await read_ahead(stream, MULTI_GET_STREAM_SIZE_BYTES_MAX)
 
 

@@ -1,4 +1,4 @@
-"""Long operations: take an id for a new one, ask for its state, cancel it."""
+"""The routes of long-running operations: reserve an id for a new one, read its state, or cancel it."""
 
 from __future__ import annotations
 

@@ -348,6 +348,7 @@ def gather_or_close(execution: Execution, pieces: Iterator[bytes]) -> tuple[byte
 
 
 def chain(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
+    """Yield `first`, and then the pieces of `rest`."""
     yield first
     yield from rest
 
@@ -472,7 +473,7 @@ def with_error_at_end(pieces: Iterator[bytes], ending: bytes, url: str) -> Itera
     try:
         yield from pieces
     except (InvalidQuery, JavaScriptError, LimitExceeded) as error:
-        leave_the_loop()  # there, any error may only mean that the time is up
+        leave_the_loop()  # on the event loop, the error may only mean that the query's time there is up
         known = as_pynori_error(error, url)
         yield ending % encode_json(f"{known.wire_name}: {known.message}")
 
@@ -486,7 +487,7 @@ def with_failure_for_node(pieces: Iterator[bytes], url: str) -> Iterator[bytes]:
     try:
         yield from pieces
     except Exception as error:
-        leave_the_loop()  # there, any error may only mean that the time is up
+        leave_the_loop()  # on the event loop, the error may only mean that the query's time there is up
         log.error("a streamed query failed: %s", as_pynori_error(error, url).message)
         yield NODE_FAILURE
 

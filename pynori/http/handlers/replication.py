@@ -1,4 +1,4 @@
-"""Conflicts and the rules that resolve them, the links of an instance, and the comparison of members."""
+"""The routes of replication: conflicts and the rules that resolve them, an instance's links, and comparing members."""
 
 from __future__ import annotations
 

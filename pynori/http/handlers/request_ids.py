@@ -1,4 +1,10 @@
-"""Applies a batch with a request id once, however often it is sent. `pynori/documents/receipts.py` explains how."""
+"""Applies a batch with a request id only once, however often it is sent.
+
+The batch is stored together with a *receipt* that holds its results. A repetition is refused by the writer, and gets
+its response from that receipt. A client makes a request id from a *ticket*, a response header that names the instance
+and its last etag. To *void* an id is to make sure that no batch with it is ever applied. `pynori/documents/receipts.py`
+has the details.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +86,10 @@ async def once(
 
 
 async def _remembered(shard: DatabaseShard, key: tuple[bytes, int], attempt: Callable[[], Reply]) -> Response:
-    """Make a write once, and keep its response in memory. A receipt has only the results of its own shard."""
+    """Run a write on a shard once, and keep its response in memory for a repetition.
+
+    The receipt is not enough here, because it has only the results of its own shard.
+    """
     writing = shard.responses.get(key)
     if writing is None or (writing.done() and (writing.cancelled() or writing.exception() is not None)):
         reply = attempt()

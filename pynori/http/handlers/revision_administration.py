@@ -121,7 +121,7 @@ def options_of(request: Request) -> dict[str, Any]:
 def start(
     request: Request, kind: str, counted: str, options: Mapping[str, Any], steps: AsyncIterator[None], tally: Tally
 ) -> Response:
-    """Run the steps as an operation. counted: the name of `tally.changed` in its result."""
+    """Run the steps as a background operation. `counted` is the name under which its result shows `tally.changed`."""
     opened, server = request.open_database(), request.server
     operation = request.start_operation(opened.operations, kind, kind, request.number("operationid", 0))
     rate, began_ms = options.get("MaxOpsPerSecond"), server.clock.monotonic_ms()

@@ -1,4 +1,8 @@
-"""Reading revisions: of a document, by change vector, in the bin, and along with a load."""
+"""The routes that read revisions: those of a document, by change vector, in the bin, and included in a load.
+
+Each route first tries to build a small response on the event loop. If the revisions are many or large, or reads may
+wait for the disk, `streamed` reads them in a thread.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +41,7 @@ def get(request: Request) -> Reply:
     if vectors:
         return by_change_vectors(request, vectors)
     id, (start, page_size) = request.required("id"), page_of(request)
-    # The Python client sends the moment as a part of the key.
+    # RavenDB's Python client appends the timestamp to the key `before`, without an equals sign.
     glued = (key.removeprefix("before").upper() for key in request.query if key.startswith("before"))
     before = request.text("before") or next(glued, "")
     database = request.open_database().database

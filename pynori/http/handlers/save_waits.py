@@ -1,4 +1,8 @@
-"""What a save waits for after it is stored: replicas and indexes, on this instance and on the other shards."""
+"""Waits, after a save is stored, until replicas or indexes have it, if the request has asked for that.
+
+In a sharded database, the other shards that hold documents of the save wait too. A wait that fails raises
+TimeoutExpired, which tells the client that the save is stored and must not be repeated.
+"""
 
 from __future__ import annotations
 
@@ -39,14 +43,14 @@ class Waits:
     stored_waits: StoredWaits
     replicas_ms: float | None  # None: it does not wait for replicas
     replica_count: int | None  # None: a majority
-    needs_replicas: bool  # without them in time the answer is an error
+    needs_replicas: bool  # whether a timeout of that wait is an error
     indexes_ms: float | None
     index_names: list[str]
     needs_indexes: bool
 
     @classmethod
     def of(cls, request: Request) -> Waits:
-        """Raises: InvalidArgument, so that nothing is written under a request that cannot be read."""
+        """Read the waits from the query string. Call it before writing, since it may raise InvalidArgument."""
         is_majority = request.text("numberofreplicastowaitfor") == MAJORITY
         return cls(
             opened=request.open_database(),
@@ -123,7 +127,7 @@ class Waits:
             await self.stored_waits.run(wait, "the replicas", self.needs_replicas)
         if self.indexes_ms is None:
             return
-        # What a patch has written says no collection: then every index is concerned.
+        # The result of a patch names no collection, so after a patch the wait covers every index.
         known = await gil.run(
             len(results) > GIL_STEP_ITEMS, lambda: {lower(getattr(result, "collection", "")) for result in results}
         )
@@ -134,7 +138,7 @@ class Waits:
         await self._run([None])
 
     async def for_indexes(self, etag: int, collections: set[str] | None) -> None:
-        """Wait for indexes alone. collections: that were written; None: any. Raises: TimeoutExpired."""
+        """Wait until the indexes of some collections, or of all for None, reach `etag`. Raises: TimeoutExpired."""
         if self.indexes_ms is not None:
             try:
                 wait = self.opened.indexes.wait_for_save(etag, collections, self.index_names, self.indexes_ms / 1_000)
@@ -177,9 +181,10 @@ def is_unreplaced(database: Database, results: Sequence[Any]) -> bool:
 
 
 def has_arrived_whole(database: Database, results: Sequence[Any], id: RequestId) -> bool:
-    """Return whether an instance has all of a save that the instance which a request id names has made.
+    """Return whether this replica has all of a save that was made on the instance that the request id names.
 
-    Its receipt may arrive before a row that has been replaced. The database's vector grows only when all have.
+    The receipt alone does not prove that, because it may arrive before a row that has been replaced. The database's
+    change vector advances only when all rows have arrived.
     """
     writes = (result.written if isinstance(result, PatchResult) else result for result in results)
     last_etag = max((written.etag for written in writes if written is not None), default=0)

@@ -1,4 +1,4 @@
-"""Time series of one document: changes, ranges, streams and statistics. A long answer is made while it is sent."""
+"""The routes of one document's time series: changes, ranges, streams and statistics. Long responses are streamed."""
 
 from __future__ import annotations
 
@@ -112,19 +112,19 @@ def statistics(request: Request) -> Reply:
 
 @with_our_errors
 def statistics_response(request: Request, database: Database, id: str) -> Response:
-    """Any thread may call it."""
+    """Return the response with a document's time series statistics. Any thread may call it."""
     with DocumentSnapshot(database.store) as snapshot:
         body = write_series_statistics(snapshot, id)
     return Response(404) if body is None else tagged(request, body)
 
 
 def exists(series: Series) -> bool:
-    """Replication may bring segments before their document."""
+    """Return whether a series has entries and its document exists. Replication may deliver the entries first."""
     return series.snapshot.head(series.id, conflict_raises=True) is not None and series.first() is not None
 
 
 def answer(request: Request, pieces: Callable[[DocumentSnapshot], Iterator[bytes]]) -> Reply:
-    """What `pieces` makes of one snapshot; 404 when that is nothing."""
+    """Respond with what `pieces` yields from one snapshot, or with 404 if it yields nothing."""
     database = request.open_database().database
 
     def read() -> Iterator[bytes]:

@@ -1,4 +1,4 @@
-"""Ranges of time series as HTTP asks for them: pages of entries, and the includes of a load."""
+"""Reads the ranges of time series that a request asks for, as pages of entries or as the includes of a load."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def entry_pieces(chunks: Iterator[bytes], follows_entries: bool = False) -> Iter
 
 
 class Pager:
-    """Cuts one page out of the ranges of a request, which count as one row of entries."""
+    """Applies `start` and `pageSize` to the ranges of a request, as if their entries were one sequence."""
 
     def __init__(self, request: Request) -> None:
         self._skip = request.number("start", 0)
@@ -70,7 +70,7 @@ class Pager:
         self._included: set[str] = set()  # lower-case ids that an earlier range has brought
 
     def take(self, series: Series, part: Range) -> Iterator[bytes]:
-        """Take a range from the page at once. Its JSON is made piece by piece."""
+        """Count a range against the page now, and return an iterator that writes its JSON later, piece by piece."""
         low, high = part.low, part.high
         head: dict[str, Any] = part.ends()
         is_whole = series.first(0, low - 1) is None and series.first(high + 1) is None
@@ -142,7 +142,7 @@ class Pager:
 
 
 def _with_shares(series: Series, chunk: Chunk) -> list[ShownEntry]:
-    """The entries, each with what the instances have added to it."""
+    """Return the entries of an incremental series, each with its *shares*: what each instance has added to it."""
     by_time = dict(zip(chunk.times, chunk.shown(), strict=True))
     for tail in series.tails():
         lane = RowName.of(tail.name).lane

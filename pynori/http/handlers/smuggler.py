@@ -1,4 +1,7 @@
-"""Dumps in RavenDB's format, as its clients import and export them. The first request loads what does the work."""
+"""Imports and exports dumps in RavenDB's format, which RavenDB calls the smuggler.
+
+The modules that do the work are imported by the first request.
+"""
 
 from __future__ import annotations
 
@@ -115,13 +118,14 @@ class _Upload(NamedTuple):
 
 @asynccontextmanager
 async def _upload(request: Request, operation: Operation) -> AsyncIterator[_Upload]:
+    """Yield the options, the name and the file of an upload, which is either a form or the file alone."""
     stream, on_loop = request.stream, LoopCalls(operation)
     assert stream is not None
     content_type = request.fields.get(b"content-type", b"")
 
     def file_of(read: Callable[[], Awaitable[bytes]]) -> IO[bytes]:
         async def gathered() -> bytes:
-            """Each call from the thread costs more than a small piece does."""
+            """Read several pieces at once, because each call from the thread costs more than reading a small piece."""
             held = bytearray()
             while len(held) < limits.DUMP_PIECE_SIZE_BYTES and (piece := await read()):
                 held += piece
@@ -150,7 +154,7 @@ async def _upload(request: Request, operation: Operation) -> AsyncIterator[_Uplo
 
 
 async def _options_part(parts: Parts) -> bytes:
-    """Goes on to the part with the file."""
+    """Read the form's parts with options and return them, leaving `parts` at the part with the file."""
     options = b""
     while await parts.next():
         if parts.disposition("name").lower() not in OPTION_PARTS:

@@ -1,4 +1,4 @@
-"""The built files of the Studio, and what its query page asks about a query before it changes anything."""
+"""Serves the files of the Studio, and the checks and previews that its query page runs before it changes anything."""
 
 from __future__ import annotations
 

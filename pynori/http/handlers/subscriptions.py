@@ -131,7 +131,7 @@ def is_meant(request: Request) -> bool:
 
 
 def tasks(request: Request) -> list[dict[str, Any]]:
-    """Of a database that need not be loaded."""
+    """Return a database's subscriptions as ongoing tasks. The database need not be loaded."""
     store = ClusterSubscriptions(request.server.state, request.database_name)
     return [_task(request, store, each) for each in store.all()]
 

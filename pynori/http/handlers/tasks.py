@@ -125,7 +125,10 @@ async def put_backup(request: Request) -> Response:
 async def define(
     request: Request, kind: TaskType, task: dict[str, Any], prepare: Callable[[Record], None] = lambda record: None
 ) -> Response:
-    """prepare: checks or completes the task by the record into which it goes."""
+    """Store a task in the database's record, and return the response.
+
+    `prepare` is called with the record before the task is added, and may check or complete the task.
+    """
     state, task_id = request.server.state, 0
     task.pop(ORIGIN, None)  # with the mark of a server-wide task, not even an operator could end it
     task.update(request.with_tags(task, "MentorNode"))
@@ -151,7 +154,7 @@ def mentors_of(request: Request, record: Record) -> list[str]:
 
 
 def check_names(record: Record, kind: TaskType, task: dict[str, Any], mentors: list[str]) -> None:
-    """Raises: InvalidArgument when a task names a connection string or a node that the database does not have."""
+    """Raise InvalidArgument if a task names a connection string or a mentor node that the database does not have."""
     string = task.get("ConnectionStringName")
     known = [name for string_type in kind.string_types for name in record[CONNECTION_STRINGS[string_type]]]
     if kind.string_types and string not in known:

@@ -1,4 +1,7 @@
-"""What clients ask first: the version, the nodes of the cluster and of a database, TCP addresses, the licence."""
+"""The routes that describe the server and the cluster, and those that add, remove, promote and demote nodes.
+
+Clients ask these first: the version, the nodes of the cluster and of a database, TCP addresses, and the licence.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,11 @@
-"""The unary methods of `norikv.v1.Kv`. Each hands its request to the shards with a callback, and costs no task."""
+"""The unary gRPC methods of `norikv.v1.Kv`: put, get, delete, their batch forms, and scan.
+
+Each method passes its request to the key-value store together with a callback, such as `_put_done`, which sends the
+response. So no asyncio task is needed.
+
+A large response needs *room* in the connection's memory budget. If `session.reserve` finds none, it returns False, and
+runs the method again when there is.
+"""
 
 from __future__ import annotations
 

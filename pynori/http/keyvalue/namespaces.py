@@ -1,6 +1,10 @@
-"""The methods of `norikv.v1.Namespaces` and `norikv.v1.Locks`, but for the watch, which is in `watches.py`.
+"""The gRPC methods of `norikv.v1.Namespaces` and `norikv.v1.Locks`, except the watch, which is in `watches.py`.
 
-A connection gets these methods if its caller has the permission for any keys. Each call then checks its own namespace.
+A namespace is a named set of keys that are all in one shard. Keys outside of any namespace are called *hashed keys*. As
+in `keys.py`, a unary method starts its work with a callback that sends the response.
+
+A connection is offered these methods if its caller has the permission for any keys at all. Each call then checks the
+permission for its own namespace.
 """
 
 from __future__ import annotations
@@ -75,7 +79,7 @@ class NamespaceMethods(UnaryMethods):
         namespaces.read(namespace, request.keys, done, time_left_ms(call), may_be_stale(request.consistency))
 
     def _reserve(self, call: Call, size_bytes: int, request: messages.ReadRequest) -> bool:
-        """Return whether a read has room for its response. If not, it begins again when it has."""
+        """Reserve memory for a read's response. If there is none, return False; the read is then restarted later."""
         again = partial(self._handle, "get", READ, self._read, call, request)
         has_room: bool = call.session.reserve(call, size_bytes, again)
         return has_room
@@ -174,7 +178,10 @@ class NamespaceMethods(UnaryMethods):
     # ---------------------------------------------------------------- locks
 
     async def _lock(self, stream: Stream, request: messages.LockRequest) -> messages.LockResponse:
-        """Respond with the token. A waiter first gets a response without one, which says that it has its place."""
+        """Acquire a lock, and respond with its fencing token.
+
+        A caller who has to wait first gets a response without a token, which confirms its place in the queue.
+        """
         call = stream.call
         command = commands.AcquireLock(
             _namespace_of(request),
@@ -231,6 +238,7 @@ def _condition_of(condition: messages.Condition) -> commands.Condition:
 
 
 async def _token_at_turn(namespaces: Namespaces, command: commands.AcquireLock, queued: commands.Outcome) -> int:
+    """Wait until a queued caller is granted the lock, and return its fencing token."""
     deliveries: Outcome[list[Event]] = Outcome()
     watch = namespaces.watch_turn(command, queued, deliveries)
     try:

@@ -55,6 +55,7 @@ class RpcArrival(Arrival):
         return self._stranger is None and super().eof_received()
 
     def pause_writing(self) -> None:
+        """Abort the connection, because a refused client that does not read must not fill the write buffer."""
         self.cut()
 
     def connection_lost(self, failure: Exception | None) -> None:

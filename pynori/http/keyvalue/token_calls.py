@@ -18,7 +18,7 @@ from pynori.server.security.audit import AuditLog
 
 
 class TokenCallConnection(CallerConnection):
-    """A call keeps the caller that its token had at its start, whose present permissions are looked up at each use."""
+    """Authenticates each call when it starts. The token's current permissions are looked up again at each use."""
 
     def __init__(self, shared: Shared, audit: AuditLog | None, watch: TokenWatch) -> None:
         super().__init__(shared, audit)

@@ -1,4 +1,4 @@
-"""What the unary methods of the key-value service share: how a call begins late, ends, and is counted."""
+"""The base class and helpers of the unary key-value methods: delaying a call at startup, responding, and metrics."""
 
 from __future__ import annotations
 
@@ -17,11 +17,11 @@ from pynori.rpc.messages import KeyValue, Version
 from pynori.runtime.reporting.metrics import Metrics
 from pynori.server.keyvalue.service import KvService
 
-ENTRY_SIZE_BYTES = 48  # of a response, for each entry beside its key and value
+ENTRY_SIZE_BYTES = 48  # what an entry adds to a response, in addition to its key and value
 
 
 class UnaryMethods:
-    """Calls are counted here, on the node that the client has asked."""
+    """The base of the classes with unary methods. It counts each call on the node that the client has asked."""
 
     def __init__(self, service: KvService, metrics: Metrics) -> None:
         self._service = service
@@ -44,7 +44,11 @@ class UnaryMethods:
             self._failed(operation, call, error)
 
     def _begin_later(self, operation: str, call: Call, again: Callable[[], object], needs_upgrade: bool) -> None:
-        """A node that is joining its cluster keeps a call for a while, since clients come as soon as it listens."""
+        """Wait until this node serves keys, and then run `again`. Fail the call if that takes too long.
+
+        Clients connect as soon as a node listens, which may be while it is still joining its cluster. The wait takes at
+        most half of the call's timeout, and at most RPC_STARTING_WAIT_MS.
+        """
         wait_ms = min(limits.RPC_STARTING_WAIT_MS, call.timeout * 500 if call.timeout >= 0 else inf) - call.elapsed_ms()
 
         async def wait() -> None:

@@ -1,6 +1,10 @@
-"""The streams of the key-value service: changes of keys, and views of the cluster.
+"""The streaming gRPC methods of the key-value service: watches of keys, and of the cluster's layout (its *view*).
 
-Neither buffers for a slow client. A watch of keys is paused and reads on from the log; a view is replaced by the next.
+Neither buffers for a slow client. A watch of keys is paused, and later continues from the Raft log. A view that has not
+been sent is replaced by the next one.
+
+A response carries a *resume token*, from which a client can continue the watch on any node. A *progress* response has
+only a newer token and no events.
 """
 
 from __future__ import annotations
@@ -24,11 +28,11 @@ from pynori.rpc.stream import Stream, streaming
 from pynori.server.keyvalue.service import KvService
 
 _CUT_OFF = "this node cannot reach a majority, or use its disk. Resume the watch on another."
-_PROGRESS_WATCHES_MAX = 1_000  # that are looked at in one round. With more, each gets its progress less often
+_PROGRESS_WATCHES_MAX = 1_000  # checked in one round. With more watches, each gets its progress less often.
 
 
 class _Sender:
-    """Sends what one watch delivers to its stream, and its token when only that has changed."""
+    """Sends the events of one watch to its gRPC stream, and progress responses when only the token has changed."""
 
     def __init__(self, stream: Stream, begin: Callable[[Deliver], Watch]) -> None:
         self.stream = stream

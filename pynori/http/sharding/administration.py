@@ -1,4 +1,8 @@
-"""The administration of sharded databases: adding shards, starting and following reshardings, and finding buckets."""
+"""The administration of sharded databases: adding shards, starting and following reshardings, and finding buckets.
+
+Each kind of resharding has two handlers. Both build the same `Change` from the query string and plan it. One then
+begins the resharding, and the other only describes the plan.
+"""
 
 from __future__ import annotations
 

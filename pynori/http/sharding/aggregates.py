@@ -1,7 +1,8 @@
-"""Queries of a sharded database whose results are computed from many documents: groups, facets and suggestions.
+"""Serves the queries of a sharded database whose results are groups, facets or suggestions.
 
-The request goes to any shard, with the query key `merged`. Its ordinary handler then plans the query over all shards
-(`server/sharding/merged_queries.py`), so that every format and option of the response stays as it is.
+Such results are computed from the documents of all shards. The orchestrator sends the request to any one shard, and
+adds the query key `merged`. That shard's ordinary handler then plans the query over all shards
+(`server/sharding/merged_queries.py`), so every format and option of the response works as without sharding.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ async def respond(orchestrator: Orchestrator, query: QueryRequest) -> Answer:
         return await settle(orchestrator.forward(orchestrator.any_shard()))
     return await orchestrator.send(
         orchestrator.any_shard(),
-        method="POST",  # whose handlers leave a request with an unusual key to the general path
+        method="POST",  # the handlers of POST skip prepared queries when the URL has a key such as `merged`
         query="&".join(filter(None, (request.query_text, f"{MERGED}=true"))),
         body=body_for_url(request) if request.method == "GET" else None,
         fields=request.fields,
@@ -58,6 +59,7 @@ async def respond(orchestrator: Orchestrator, query: QueryRequest) -> Answer:
 
 
 def _is_aggregate(orchestrator: Orchestrator, query: Query) -> bool | None:
+    """Return whether a query computes groups, facets or suggestions, or None if this node does not know its index."""
     if query.group_by or selects_by_terms(query):
         return True
     return query.source.kind is SourceKind.INDEX and is_map_reduce(orchestrator, query.source.name)

@@ -1,4 +1,9 @@
-"""Downloads of many attachments from a sharded database: one listing, followed by the contents in its order."""
+"""Downloads many attachments from a sharded database in one response.
+
+Such a response is a JSON listing of the attachments, followed by their contents in the same order. Each shard sends one
+for its own attachments. This module reads their listings, merges them in the order of the request, and then streams
+each content from the response of its shard.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +36,7 @@ class _Download:
         return bytes(chunk)
 
     async def read_listing(self) -> None:
-        """Read the JSON before the contents. Nothing marks its end, so ever longer beginnings are tried."""
+        """Read the JSON listing before the contents. Nothing marks its end, so it is parsed after each chunk."""
         while True:
             self._held += await self._next_chunk()
             try:
@@ -86,6 +91,6 @@ async def get_many(orchestrator: Orchestrator) -> Answer:
                 await download.close()
 
     begun = pieces()
-    await anext(begun)  # a failure up to here becomes the status
+    await anext(begun)  # Run up to the first `yield`, so that an error in a listing can still set the status.
     listing_size = len(encode_json({"AttachmentsMetadata": [details for _, details in found]}))
     return StreamResponse(begun, size_bytes=listing_size + sum(details["Size"] for _, details in found))

@@ -1,10 +1,11 @@
 """Deletes or patches the documents that a query finds in a sharded database, as one operation.
 
-The operation belongs to one instance, which need not hold any of the documents. It reads the ids from the snapshots of
-one query, and gives each batch of them to the shards that hold them at that time. A shard that has moved has not
-begun with its ids, so they go to its successors, and no document is patched twice or missed.
+One instance runs the operation (`_Run`), and need not hold any of the documents. It reads the matching ids from the
+snapshots of one query. It sends each batch of ids to the shards that hold them at that time, which do the writes
+(`_Batches`). A shard that reports that it has moved has not started on its ids. They go to its successors, so no
+document is patched twice or missed.
 
-A patch with `order by` gives each batch whole to one shard, which runs the script on its documents in that order.
+A patch with `order by` sends each whole batch to one shard, which runs the script on the documents in that order.
 """
 
 from __future__ import annotations
@@ -209,7 +210,10 @@ class _Run:
         return [entry for id in ids if (entry := done[id]) is not None]
 
     async def _process_rest(self, ids: list[str], done: dict[str, dict[str, Any] | None]) -> None:
-        """Process the ids that are not done. Raises ShardMoved only if that is all that has gone wrong."""
+        """Send the ids that are not in `done` yet to their shards, and add them to `done`.
+
+        ShardMoved, after which the caller retries, is raised only if no shard has failed with another error.
+        """
         self._operation.check_killed()
         shard_map = self._shards.map
         by_shard: dict[int, list[str]] = {}
@@ -246,7 +250,7 @@ class _Batches:
         database = opened.database
         work = by_query.deletion(database)
         if request.patches:
-            # What the threads prepare must be documents of this shard.
+            # An ordered batch may have documents of other shards, and the threads can prepare only this shard's.
             threads = None if _keeps_order(request) else self._server.query_threads
             work = by_query.patching(database, parsed(request), request.exact_parameters, threads, wants_details)
         self._jobs[token, opened.name] = job = Job(database.id)

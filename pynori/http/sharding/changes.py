@@ -1,4 +1,8 @@
-"""The WebSocket `/changes` of a sharded database. A command is confirmed when all shards have carried it out."""
+"""The WebSocket `/changes` of a sharded database, which joins the notifications of all shards.
+
+A client's command to watch or unwatch something is confirmed when all shards have carried it out. `handlers/changes.py`
+has the protocol.
+"""
 
 from __future__ import annotations
 

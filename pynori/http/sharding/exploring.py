@@ -48,7 +48,7 @@ async def page(orchestrator: Orchestrator) -> Answer:
 
 
 async def _page_of_aggregates(orchestrator: Orchestrator, asked: QueryRequest) -> Response:
-    """The shard that merges the groups knows the progress of only its own index."""
+    """Return a page of groups, with the index's progress over all shards instead of only the merging shard's."""
     response = await read_whole(await aggregates.respond(orchestrator, asked))
     members = msgspec.json.decode(response.body, type=dict[str, msgspec.Raw])
     if "IndexedDocuments" not in members:

@@ -1,4 +1,9 @@
-"""The lines of `pynori export` from a sharded database: all documents in the order of their ids, and then the rest."""
+"""Streams the lines of `pynori export` from a sharded database.
+
+Each shard sends pages of its documents in the order of their ids, then an empty page, and then the lines of its
+attachments, counters, time series and revisions. The orchestrator merges the documents of all shards by id, and appends
+the other lines shard by shard.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,7 @@ from pynori.sharding.shards import together
 from pynori.text.filters import lower
 
 CALL: Final = "export"
-PAGE_SIZE_BYTES: Final = 256 * limits.KIB  # after so many, an item of a shard's stream ends
+PAGE_SIZE_BYTES: Final = 256 * limits.KIB  # a shard ends a page when it has reached this size
 
 Page = list[tuple[bytes, bytes]]  # the key and the JSON of some documents
 
@@ -49,10 +54,11 @@ async def _joined(streams: Sequence[Streamed]) -> AsyncIterator[bytes]:
 
 
 async def _merged_documents(sources: list[Items]) -> AsyncIterator[bytes]:
-    """Yield the lines of the documents by their keys. An empty page ends those of a shard."""
+    """Merge the shards' pages by key, and yield the documents as JSON lines. An empty page ends a shard's documents."""
     first_pages = await together(anext(source) for source in sources)
     pages: dict[Items, Page] = {source: page for source, page in zip(sources, first_pages, strict=True) if page}
     while pages:
+        # No later page can have a key below the smallest of the last keys, so all rows up to it can be sent.
         last_key = min(page[-1][0] for page in pages.values())
         taken: Page = []
         for source, page in list(pages.items()):

@@ -1,7 +1,12 @@
-"""Runs a client's request on one instance of a shard: on this node as an inner request, on another through a call.
+"""Runs a client's request on one instance of a shard.
 
-The node that the client has reached checks its permission, and writes the audit log. The caller travels with the
-request all the same, because a handler may ask for more, and operations have owners.
+The *outer* request is the client's. The *inner* one is a copy of it for the shard. If the instance is on this node, the
+inner request goes straight to its route. Otherwise it is sent as a call, and `serve` rebuilds and runs it on the other
+node. A request that continues as a coroutine or a stream is counted in the shard's `request_count`, so that a
+resharding waits for it.
+
+The node that the client has reached checks the permission and writes the audit log. The caller is still sent along with
+the request, because a handler may require a higher permission, and because operations have owners.
 """
 
 from __future__ import annotations
@@ -111,6 +116,8 @@ def _counted_stream(opened: OpenDatabase, response: StreamResponse) -> StreamRes
 
 
 class _CountedChunks(AsyncIterator[bytes]):
+    """The chunks of a streamed response, which counts as a running request of its shard until it is closed."""
+
     def __init__(self, opened: OpenDatabase, chunks: Iterator[bytes] | AsyncIterator[bytes]) -> None:
         self._shard: Any = opened.shard
         self._chunks = chunks
@@ -157,11 +164,13 @@ async def _pieces_of(stream: BodyStream) -> AsyncIterator[bytes]:
 
 
 def _described(caller: Caller, database_name: str) -> tuple[Any, ...]:
+    """Return the fields from which `_caller_of` rebuilds a caller on another node, for one database."""
     permission = caller.held(database_name)
     return caller.server, permission, caller.id, caller.name, caller.token_id, caller.is_proxied
 
 
 def response_of(result: Any) -> Response | StreamResponse:
+    """Rebuild a response from the result of the call, which `_result_of` has made on the other node."""
     if type(result) is Streamed:
         status, fields, content_type, size_bytes = result.value
         return StreamResponse(result.items, content_type, fields, status, size_bytes)

@@ -1,4 +1,11 @@
-"""Lists the terms of a field over all shards, in the order in which one index would have them."""
+"""Lists the terms of a field over all shards, in the order in which one index would have them.
+
+Each shard returns its next page of terms, and the orchestrator sorts the pages in a temporary in-memory index. The
+terms of a map-reduce index come instead from one shard, which merges the groups of all.
+
+An index keeps only the beginning of a long string as its text, so different strings may have the same text. The shards
+also send the keys of such *long terms*, and the text is listed once for each distinct key.
+"""
 
 from __future__ import annotations
 

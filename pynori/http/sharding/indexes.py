@@ -25,7 +25,11 @@ EMPTY_REPLACED: Final = "empty indexes replaced"
 
 
 async def _from_each(orchestrator: Orchestrator, is_about_replacement: bool = False) -> dict[int, Response]:
-    """Return the responses by the number of the shard. One that has put a replacement in its place is left out."""
+    """Send the request to all shards, and return their responses by shard number.
+
+    A *replacement* is a new version of an index that is built beside the old one. If the request is about a
+    replacement, shards that have already swapped it in no longer know it, and are left out.
+    """
     names = orchestrator.request.texts("name")
     may_be_missing = is_about_replacement or any(map(_is_replacement, names))
     missing: list[IndexDoesNotExist] = []
@@ -68,7 +72,7 @@ async def _replace(orchestrator: Orchestrator) -> Response:
 
 
 async def _put(orchestrator: Orchestrator) -> Answer:
-    """Deploy definitions. If an index had nothing to serve, the next query finds the new one."""
+    """Deploy definitions, and wait until the shards have swapped in the new version of each index that was empty."""
     answer = await change_definition(orchestrator)
     names = [definition["Name"] for definition in orchestrator.request.json_object()["Indexes"]]
     with suppress(PynoriError):  # a shard that is down follows the record later

@@ -1,6 +1,8 @@
-"""Lists of a sharded database's documents, revisions and conflicts, merged from ordered streams of the shards.
+"""Lists a sharded database's documents, revisions or conflicts by merging sorted streams from the shards.
 
-Each shard reads one snapshot. Etags mean nothing across shards, so "newest first" goes by the time of the last change.
+Each shard reads one snapshot, and sends rows that consist of a sort key and JSON. The orchestrator merges the rows by
+key, and cuts out the requested page. Etags are not comparable across shards, so "newest first" uses the time of the
+last change.
 """
 
 from __future__ import annotations
@@ -142,6 +144,7 @@ class _ShardRows:
 
 
 async def _merged(parts: Sequence[_ShardRows], start: int, end: int) -> AsyncGenerator[bytes, None]:
+    """Merge the rows of the shards by key, and yield the JSON of those from position `start` to before `end`."""
     try:
         firsts = [(await part.next(), position) for position, part in enumerate(parts)]
         heap = sorted((row[0], position, row[1]) for row, position in firsts if row is not None)

@@ -1,4 +1,9 @@
-"""Loads by id from a sharded database: documents in the order of the request, and then what they include."""
+"""Loads documents by id from a sharded database.
+
+If one shard holds all ids and nothing is included from elsewhere, the request is forwarded to it. Otherwise `_Load`
+fetches the documents in the order of the request. It notes the ids, change vectors and compare-exchange keys at their
+include paths, and then fetches those too.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,7 @@ from pynori.sharding.shards import together
 
 REVISIONS_CALL: Final = "included revisions"
 ONE_MISSING: Final = b'{"Results":[null],'
-# The keys of a load that are not about what a document's own shard has.
+# Query keys that the orchestrator handles itself. The others are passed on to the documents' shards.
 _NOT_FOR_SHARDS: Final = ("id", "include", "cmpxchg", "revisions", "metadataonly")
 
 
@@ -100,7 +105,7 @@ class _Load:
         return await gil.run(is_large, partial(self._examine, document.json))
 
     def _examine(self, json: bytes) -> bytes:
-        """Note what a document names, and return it as the response has it."""
+        """Record what a document refers to at the include paths, and return its JSON for the response."""
         fields = fields_of(json)
         ids = (id for path in self._include_paths for id in ids_at(fields, path))
         self._included |= {key_of(id): None for id in ids if 0 < len(id.encode()) <= limits.ID_SIZE_BYTES_MAX}
@@ -148,7 +153,7 @@ class _Load:
         return [_members(response.body) for response in responses]
 
     async def _named_revisions(self) -> list[msgspec.Raw]:
-        """A change vector does not tell to which document it belongs, so all shards are asked."""
+        """Fetch the included revisions. All shards are asked, because a change vector does not name its document."""
         if not self._revision_vectors:
             return []
         shards, vectors = self._orchestrator.map.all_shards(), list(self._revision_vectors)

@@ -1,4 +1,9 @@
-"""Operations that each shard runs on its own documents, and that a client follows as one."""
+"""Runs an operation on every shard, and presents all of them to the client as one operation.
+
+Reverting revisions, enforcing their configuration and validating schemas work this way. The orchestrator starts a
+*part* on each shard. Any one shard then runs a further operation that polls the parts and adds up their progress and
+results. If one part fails, the others are cancelled.
+"""
 
 from __future__ import annotations
 
@@ -48,6 +53,7 @@ async def validate(orchestrator: Orchestrator) -> Response:
 
 
 def _with_shared_rate(orchestrator: Orchestrator) -> dict[str, Any]:
+    """Return the request's options, with `MaxOpsPerSecond` divided among the shards."""
     options = options_of(orchestrator.request)
     if rate := options.get("MaxOpsPerSecond"):
         return {**options, "MaxOpsPerSecond": max(1, rate // len(orchestrator.map.shards))}
@@ -101,7 +107,7 @@ async def _follow(network: Network, operation: Operation, parts: Sequence[Starte
 
 
 async def _state(network: Network, part: Started) -> Any:
-    """Return the state of an operation that is running or complete. Raises why it is neither."""
+    """Return the state of a part that is running or complete. Raise an error if it has failed or is gone."""
     instance, id = part
     try:
         found = await network.send(instance, OPERATION_CALL, (id, False))

@@ -1,7 +1,12 @@
-"""One request for a sharded database: its map, and the ways to give it, or requests made from it, to the shards.
+"""Serves one request for a sharded database, by forwarding it to a shard or by sending derived requests to several.
 
-A request uses one version of the map. If a shard says that it has moved, the request waits and starts again with the
-newer map. A handler that writes must therefore not raise ShardMoved after it has written something.
+A route's `Rule` creates an `Orchestrator` and calls the rule's handler with it. The orchestrator holds the request and
+the shard map, which says which shard has which documents. It tries a shard's preferred instance first, and fails over
+to the others.
+
+A request uses one version of the map. A shard that a resharding has replaced raises ShardMoved, and the request then
+waits and starts again with the newer map. A handler that writes must therefore not raise ShardMoved after it has
+written something.
 """
 
 from __future__ import annotations
@@ -37,7 +42,7 @@ class Orchestrator:
     __slots__ = ("_is_repeated", "map", "request", "shards")
 
     def __init__(self, request: Request, shard_map: ShardMap, is_repeated: bool) -> None:
-        """is_repeated: the caller starts the request again after ShardMoved."""
+        """`is_repeated` means that the caller retries after ShardMoved, so that error is passed on to it."""
         self._is_repeated = is_repeated
         self.request = request
         self.map = shard_map
@@ -114,7 +119,7 @@ class Orchestrator:
             return await _after_move(self.request)
         return answer
 
-    # ---- requests that are made from it
+    # ---- modified copies of the request, whose responses the handler combines
 
     async def send(self, shard: Shard, **changes: Any) -> Answer:
         """Send the request to a shard, with the changes that `shard_request` takes. Its conditions are left out.
@@ -137,7 +142,10 @@ class Orchestrator:
         return msgspec.json.decode(body) if body else None
 
     async def from_each(self, **changes: Any) -> list[Response]:
-        """Return `whole` of all shards, in the order of `map.shards`. It fails if any shard does."""
+        """Send the request to all shards, and return their whole responses in the order of `map.shards`.
+
+        It fails if any shard does.
+        """
         return await together(self.whole(shard, **changes) for shard in self.map.all_shards())
 
     async def _send_to(self, inner: ShardRequest, instance: Instance) -> Answer:
@@ -149,7 +157,7 @@ class Orchestrator:
         return forwarding.run_here(self.request.server.sharding.calls.find(instance.name, instance.group_id), inner)
 
     async def to_named_instance(self) -> Answer:
-        """Let the shard respond that `shardNumber` names, on the node of `nodeTag` if that has an instance of it."""
+        """Forward the request to the shard in `shardNumber`, and to its instance on `nodeTag` if that is given."""
         shard = self.map.numbered(self.request.number(SHARD_NUMBER, 0, minimum=-1))
         node = self.request.tag_of(self.request.text("nodetag")).upper()
         if not node:
@@ -186,10 +194,14 @@ class Rule:
 
     handler: ShardedHandler
     text: str
-    is_gated: bool = True  # under the name of a shard, it is refused unless that shard serves
+    is_gated: bool = True  # whether a request that names one shard is refused while that shard is not serving
 
     def orchestrate(self, request: Request) -> Reply | None:
-        """Serve a request whose path names a sharded database. For the name of a shard, return None once it may run."""
+        """Serve a request whose path names a sharded database.
+
+        If the path names a single shard, only check that the shard may serve it, and return None for the ordinary
+        handler.
+        """
         if SEPARATOR in request.database_name:
             opened, _ = request.server.databases.look_up(request.database_name.lower())
             if self.is_gated and opened is not None and opened.shard.instance is not None:

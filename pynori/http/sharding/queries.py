@@ -28,14 +28,14 @@ from pynori.queries.service import parsed
 from pynori.runtime.scheduling import gil
 from pynori.server.server import Server
 
-QUERY_IDS_PER_SHARD: Final = 10**12  # the id of a running query begins with the number of its shard, plus 1
+QUERY_IDS_PER_SHARD: Final = 10**12  # a running query's id is (shard number + 1) times this, plus its id on the shard
 
 
 async def _query_of(request: Request, **changes: Any) -> QueryRequest:
     query = queries.query_in_url(request) if request.method == "GET" else queries.query_in_body(request)
     query = replace(query, **changes) if changes else query
     if query.is_long:
-        await gil.run(True, partial(parsed, query))  # the parser keeps the tree
+        await gil.run(True, partial(parsed, query))  # parse in a thread; later calls find the tree in the cache
     return query
 
 

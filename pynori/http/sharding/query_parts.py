@@ -1,7 +1,10 @@
-"""The calls by which an orchestrator runs the part of a query on a shard of this node.
+"""The shard's side of a sharded query: the calls by which an orchestrator runs a query on a shard of this node.
 
-A part that stays open is held by a *lease*: a stream without items, which the orchestrator closes when it is done.
-The stream also ends when the connection does, so an orchestrator that dies leaves no snapshot open.
+A *part* is the execution of the query on one shard. `open` starts it. If it has more to deliver than its first result,
+the *opening*, it stays open with its snapshot, and the orchestrator continues with `read` and `members`.
+
+An open part is held by a *lease*: a stream without items, which the orchestrator closes when it is done. The stream
+also ends when the connection does, so an orchestrator that dies leaves no snapshot open.
 """
 
 from __future__ import annotations
@@ -43,7 +46,10 @@ decode_request = msgspec.json.Decoder(QueryRequest).decode
 
 
 async def catch_up_for(server: Server, request: QueryRequest) -> None:
-    """Have this node get the latest compare-exchange values if a query reads any. The client may have used another."""
+    """Catch up with the cluster if a query reads compare-exchange values.
+
+    The client may have written them through another node.
+    """
     if reads_cluster_state(request.text):
         await server.databases.catch_up("")
 
@@ -211,6 +217,8 @@ class QueryParts:
 
 
 class _Lease(AsyncIterator[NoReturn]):
+    """An empty stream that releases an open part when it is closed or collected."""
+
     def __init__(self, release: Callable[[], None]) -> None:
         self._release = release
         self._loop = asyncio.get_running_loop()

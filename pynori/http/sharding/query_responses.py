@@ -147,7 +147,7 @@ def as_lines(results: Sequence[bytes]) -> bytes:
 
 
 async def with_error_at_end(pieces: Pieces, ending: bytes, request: Request) -> Pieces:
-    """As the function of this name in `handlers/queries.py`."""
+    """End a failing stream with its error. It is the asynchronous form of the function in `handlers/queries.py`."""
     try:
         async for piece in pieces:
             yield piece
@@ -157,7 +157,7 @@ async def with_error_at_end(pieces: Pieces, ending: bytes, request: Request) -> 
 
 
 async def with_failure_for_node(pieces: Pieces, request: Request) -> Pieces:
-    """As the function of this name in `handlers/queries.py`."""
+    """End a failing stream so that the Node.js client notices. See the same function in `handlers/queries.py`."""
     try:
         async for piece in pieces:
             yield piece

@@ -1,4 +1,8 @@
-"""The requests about revisions that need several shards."""
+"""Reads, deletes and reverts revisions in a sharded database, where a request may concern several shards.
+
+For a revert, each shard *plans* the commands for its own documents. One shard collects the plans and writes them as one
+batch, so that the revert is atomic.
+"""
 
 from __future__ import annotations
 
@@ -33,11 +37,12 @@ def get(orchestrator: Orchestrator) -> Reply:
 
 
 async def _by_change_vectors(orchestrator: Orchestrator) -> Response:
-    """A change vector does not tell to which document it belongs, so all shards are asked."""
+    """Find revisions by change vector. All shards are asked, because a change vector does not name its document."""
     responses = [response for response in await orchestrator.from_each() if response.status == 200]
     if not responses:
         return Response(404)
     parts = [msgspec.json.decode(response.body, type=_Results).results for response in responses]
+    # A shard that lacks a revision has `null` in its place, so the longest candidate is the one that was found.
     return json_response({"Results": [max(candidates, key=len) for candidates in zip(*parts, strict=True)]})
 
 

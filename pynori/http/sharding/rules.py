@@ -1,4 +1,7 @@
-"""The usual ways in which a route serves a sharded database. The tables of the other modules here are made of these."""
+"""The common rules by which a route serves a sharded database.
+
+The tables `RULES` in the other modules of this package are built from these.
+"""
 
 from __future__ import annotations
 
@@ -20,12 +23,12 @@ CATCH_UP_S_MAX: Final = 3.0
 
 
 def own(handler: ShardedHandler, text: str) -> Rule:
-    """A route with a handler of its own."""
+    """Return a rule with a handler of its own. `text` describes it in the manual's list of routes."""
     return Rule(handler, text)
 
 
 def by_id(key: str) -> Rule:
-    """A route that is forwarded to the shard of the document that a query key, in lower case, names."""
+    """Return a rule that forwards a request to the shard of the document named in the lower-case query key `key`."""
 
     def handler(orchestrator: Orchestrator) -> Reply:
         return orchestrator.forward(orchestrator.map.shard_of(orchestrator.request.text(key)))
@@ -48,7 +51,7 @@ def each(merge: Callable[[Sequence[Any]], Any]) -> Rule:
 
 
 def summed(parts: Sequence[Any]) -> Any:
-    """Join JSON values of one shape: numbers are added, and objects joined by name. Otherwise the first stays."""
+    """Add up JSON values of the same shape. Objects are merged by field, and of other non-numbers the first is kept."""
     first = parts[0]
     if isinstance(first, dict):
         if "SizeInBytes" in first and "HumaneSize" in first:
@@ -79,7 +82,7 @@ async def change_definition(orchestrator: Orchestrator) -> Answer:
 
 
 async def until_followed(orchestrator: Orchestrator) -> None:
-    """Wait, for a while, until the shards that are up have followed what the cluster has agreed on."""
+    """Wait up to CATCH_UP_S_MAX until the reachable shards have applied the cluster's latest state."""
     shards = orchestrator.shards
     with suppress(TimeoutError, PynoriError):
         async with asyncio.timeout(CATCH_UP_S_MAX):

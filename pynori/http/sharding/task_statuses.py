@@ -1,7 +1,8 @@
 """The routes that show the ongoing tasks of a sharded database.
 
-Any shard describes the tasks. How each of them is doing is known to one node for each shard, and the worst of those
-states is the task's.
+Each shard runs each task for its own documents, except that only the first shard runs a CDC sink. The definitions of
+the tasks can come from any shard. A task's state in a shard is known only to the node that is responsible for it there,
+so those nodes are asked. The worst of these states is shown as the state of the task.
 """
 
 from __future__ import annotations

@@ -52,7 +52,7 @@ async def _define_on(orchestrator: Orchestrator, shard: Shard) -> Answer:
 
 
 async def _on_first_shard(orchestrator: Orchestrator) -> Answer:
-    """The response names the node of a CDC sink, which only the first shard runs."""
+    """Define a CDC sink through the first shard. Only that shard runs it, and the response names its node."""
     return await _define_on(orchestrator, orchestrator.map.owner(0))
 
 
@@ -62,7 +62,7 @@ def _test_script(orchestrator: Orchestrator) -> Reply:
 
 
 async def _retry(orchestrator: Orchestrator) -> Answer:
-    """Only the shard of a document, or that of a CDC sink, knows whether the document has failed."""
+    """Retry failed documents. The retry of a single one goes to its own shard, or to that of the CDC sink."""
     id = orchestrator.request.text("documentid")
     if not id:
         return await change_definition(orchestrator)

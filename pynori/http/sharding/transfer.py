@@ -1,7 +1,7 @@
 """The routes of a sharded database that move data in bulk: bulk inserts, imports, exports, dumps and backups.
 
-Most of them run on any shard. That sends the writes of an import to the others, and gathers a dump or a backup from
-all of them.
+Most of them are forwarded to any one shard. That shard passes the writes of an import on to the others, and gathers a
+dump or a backup from all of them.
 """
 
 from __future__ import annotations

@@ -1,9 +1,12 @@
-"""Pages of changes of a sharded database, behind a position that has a part for each shard.
+"""Returns pages of the change feed of a sharded database.
 
-A position is `s1;BUCKETS@PLACE;...`. PLACE is a position of `documents/watching.py`, and holds for the documents in
-BUCKETS. It stays valid in the successors of its shard, as it does on another instance. So after a split each new shard
-goes on from the same place. After a merge, one shard is read from several places until they have met. A position of an
-unsharded database is one part with all buckets.
+A client continues the feed from a *position*. Here that has the form `s1;BUCKETS@PLACE;...`, with one *part* after each
+semicolon. A part says how far the client has read the documents in BUCKETS. Its PLACE is a position within one shard,
+as `documents/watching.py` defines it. The position of an unsharded database counts as one part with all buckets.
+
+A place stays valid in the shards that replace its shard, as it does on another instance. So after a split, each new
+shard continues from the same place. After a merge, the new shard is read from several places, until they have reached
+the same etag and are united into one part.
 """
 
 from __future__ import annotations
@@ -37,11 +40,11 @@ _PART: Final = re.compile(r"(\d{1,7}-\d{1,7}(?:,\d{1,7}-\d{1,7})*)@(.*)", re.ASC
 
 @dataclass(slots=True)
 class _Part:
-    """How far the reader has come in some buckets of one shard."""
+    """How far the client has read the changes in some buckets of one shard."""
 
     shard: Shard
     buckets: Buckets
-    place: str | None  # None: now
+    place: str | None  # None means to start at the present end of the feed
 
 
 async def page(orchestrator: Orchestrator) -> Response:
@@ -133,10 +136,11 @@ def _join(parts: list[_Part], pages: Sequence[ChangePage]) -> ChangePage:
 
 
 def _unite(parts: Sequence[_Part], has_more: bool) -> list[_Part]:
-    """Return the parts with one in the place of those of a shard that have met at the same etag.
+    """Return the parts, with those of one shard combined into one if they have reached the same etag.
 
-    Parts that still skip stay apart until the end of the stream. They would skip for ever if they count an instance
-    that the shard's vector has not inherited, and every merge would then add to their number.
+    Parts whose place still has the mark SKIPS are combined only at the end of the stream. They must be combined then:
+    they would keep skipping forever if they count an instance that the shard's change vector has not inherited, and
+    every merge would add more of them.
     """
     united: list[_Part] = []
     for _, of_shard in itertools.groupby(parts, lambda part: part.shard.number):

@@ -47,7 +47,7 @@ OPERATION_CALL: Final = "operation"
 
 
 def shard_for_write(orchestrator: Orchestrator, id: str) -> Shard:
-    """Return the shard of an id. One that the server has to complete goes to a random bucket."""
+    """Return the shard for the write of an id. An id that the server has to complete goes to a random bucket."""
     if id.endswith("$/") and "$" in id[1:-2]:
         return orchestrator.map.shard_of(id[:-2])
     if id and id[-1] not in "/|":
@@ -107,7 +107,10 @@ def _with_request_id(orchestrator: Orchestrator) -> Reply:
 
 
 async def _only_repeat(opened: OpenDatabase, request: Request) -> Answer:
-    """Have an instance that does not serve repeat its response, or say that the request id has expired."""
+    """Serve a batch on an instance that is no longer the preferred one, without writing it.
+
+    The request id is voided first. The handler then repeats the stored response, or says that the id has expired.
+    """
     await request_ids.void(opened.database, RequestId.parse(request.text(QUERY_KEY)))
     return await settle(run_here(opened, shard_request(request)))
 
