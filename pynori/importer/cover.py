@@ -1,4 +1,4 @@
-"""Hides what an import into an encrypted database keeps in files: ids, fingerprints and its state."""
+"""Encrypts the ids, fingerprints and state that an import into an encrypted database writes to files."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ from pynori.security.sodium import NONCE_SIZE_BYTES, seal, unseal
 
 
 class Cover:
-    """Without a key it changes nothing. With one, equal bytes give equal lines of base64, so they can be compared."""
+    """Encrypts values as base64 or, without a key, leaves them unchanged.
+
+    The nonce is a keyed hash of the value. Equal values therefore give equal results, which can still be compared.
+    """
 
     def __init__(self, key: Key | None = None) -> None:
         self._keys = key and (key.derive("import"), key.derive("import nonce"))
@@ -23,7 +26,7 @@ class Cover:
         return base64.b64encode(seal(self._keys[0], plain, b"", nonce))
 
     def show(self, hidden: bytes) -> bytes:
-        """b"": it is damaged, or has another key."""
+        """Decrypt the result of `hide`. Return b"" if it is damaged or was encrypted with another key."""
         if not self._keys:
             return hidden
         try:

@@ -1,6 +1,7 @@
-"""From bytes to text: which encoding a file has, and its text in pieces.
+"""Detects the character encoding of a file, and decodes the file in pieces.
 
-A byte that does not belong to the encoding becomes a lone surrogate. So it costs its row, and not the whole file.
+A byte that is invalid in the encoding becomes a lone surrogate instead of raising an error. Only the row that contains
+it is then rejected, and not the whole file.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ def guess_encoding(sample: bytes, first_line: int = 1) -> str:
 
 
 def search_encoding(stream: io.BufferedReader, on_progress: Callable[[], None]) -> str:
-    """As guess_encoding, by the first part of a stream that is not ASCII."""
+    """Guess the encoding from the first part of a stream that is not ASCII. Raises: as `guess_encoding`."""
     line = 1
     while piece := stream.read(limits.CHUNK_SIZE_BYTES):
         if not piece.isascii():

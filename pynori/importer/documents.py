@@ -1,7 +1,8 @@
-"""From a row to its document: collection, id and body, or the reason why the row is not a JSON object.
+"""Turns a row into a document with its collection, id and body, or explains why the row is rejected.
 
-Wrappers of MongoDB's extended JSON, such as {"$numberInt": "7"}, become plain values. One without a plain counterpart
-($binary, $regularExpression, $timestamp) stays as it is, and so does a wrong one.
+`DocumentMaker` does that. The rest of the module has its two helpers. `without_wrappers` converts MongoDB's extended
+JSON, such as {"$numberInt": "7"}, to plain values. An invalid wrapper stays as it is, and so does one without a plain
+counterpart ($binary, $regularExpression, $timestamp). `explain` finds a helpful message for invalid JSON.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class DocumentMaker:
         self._has_used_own_ids = False
 
     def make(self, row: Row) -> tuple[str, bytes]:
-        """The id, or "" where the document needs a new one, and the body. Raises: Rejected."""
+        """Return the id and the body of a row's document. The id is "" if it needs a new one. Raises: Rejected."""
         if row.reason:
             raise Rejected(row.reason)
         text = row.text
@@ -68,7 +69,7 @@ class DocumentMaker:
         return id, body
 
     def _of_sql(self, row: Row, key: str) -> tuple[str, bytes]:
-        """Its text is sound, and no name in it has a meaning."""
+        """Make the document of a SQL row. Its JSON is known to be valid, and no field name has a special meaning."""
         if key:
             if _CONTROL.search(key):
                 raise Rejected(f"the id {excerpt(key)} contains a control character")
@@ -80,7 +81,7 @@ class DocumentMaker:
         return id, row.text[:-1] + self._ending
 
     def notes(self) -> list[str]:
-        """What was done to the rows so far without being asked for."""
+        """Return notes for the user about what was done to the rows so far without an option asking for it."""
         notes = {
             "MongoDB's wrappers become plain values. To keep them, use --plain-json.": self._has_unwrapped,
             "The ids come from the field _id. For others, use --id-field or --new-ids.": self._has_used_own_ids,
@@ -137,7 +138,10 @@ class DocumentMaker:
 
 
 def _essentials_decoder(id_name: str) -> Callable[[bytes], Any]:
-    """It checks a whole object, and keeps only `metadata` and `id`, which are empty where they are absent."""
+    """Return a decoder that validates a whole object, but keeps only its `@metadata` and its id field.
+
+    They become the attributes `metadata` and `id`, which are empty if the field is absent.
+    """
     fields = [(name, msgspec.Raw, msgspec.Raw()) for name in ("metadata", "id")]
     try:
         shape = msgspec.defstruct("Essentials", fields, rename={"metadata": "@metadata", "id": id_name}, gc=False)
@@ -147,7 +151,7 @@ def _essentials_decoder(id_name: str) -> Callable[[bytes], Any]:
 
 
 def _id_text(value: msgspec.Raw | None) -> str:
-    """A string, or a number with the digits that it is written with; "" for anything else."""
+    """Return a JSON string, or the digits of a JSON number, as text for an id. Return "" for any other value."""
     text = bytes(value or b"null")
     if text.startswith(b'"'):
         return _decode_string(text)

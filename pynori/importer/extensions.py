@@ -1,7 +1,8 @@
-"""The rows of an export that are no documents: attachments, counters, time series, revisions, conflicts.
+"""Imports the rows of an export that are not documents: attachments, counters, time series, revisions and conflicts.
 
-The target reads them. A content has to reach it together with the row that names it, so rows wait in a temporary file.
-A run that continues another sends them again, which changes nothing.
+The target parses these rows itself. A `Content` row has bytes of an attachment, and must reach the target in the same
+call as the later row that refers to it. Rows therefore wait in a temporary file, and trailing `Content` rows stay there
+for the next segment. A resumed import sends these rows again, which changes nothing.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _OPENING = re.compile(
 
 
 def extension_kind(text: bytes) -> bytes:
-    """What a row of an export holds; b"": it is a document."""
+    """Return the kind of extension in a row of an export, or b"" if the row is a document."""
     opening = _OPENING.match(text)
     if opening is None:
         return b""
@@ -65,7 +66,7 @@ class ExtensionRows:
         self._file.close()
 
     def send(self, rows: Sequence[tuple[int, bytes, bytes]]) -> dict[int, str]:
-        """rows: (index, kind, text) of a segment. Returns why some of them were refused, by their index."""
+        """Send a segment's rows, each given as (index, kind, text). Return the reasons for refused ones by index."""
         last = max((index for index, kind, _ in rows if kind != b"Content"), default=-1)
         refused: dict[int, str] = {}
         for index, _, text in rows:

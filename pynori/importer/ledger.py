@@ -1,7 +1,11 @@
-"""The ledger of an import: which new id each row has got, by a fingerprint of the row's text.
+"""The ledger of an import: a file that records which generated id each row was given.
 
-An entry is on disk before its row is sent. So whatever a run has stored, the next one stores under the same id, also
-when rows were mended, added or moved in between. Equal rows have an entry each. See FORMAT.md.
+A row is identified by a *fingerprint* of its text. Its entry is on disk before the row is sent. A later run *claims*
+the entry, and so stores the row under the same id instead of duplicating it. That also works if rows were corrected,
+added or moved in between. Equal rows have one entry each.
+
+As long as the rows come in the order of the entries, the file is simply read along. At the first row that does not, the
+remaining entries are loaded into a temporary SQLite table. FORMAT.md describes the file.
 """
 
 from __future__ import annotations
@@ -29,10 +33,11 @@ _decode_block = msgspec.json.Decoder(tuple[list[bytes], list[str]]).decode
 
 
 def fingerprint(row: Row) -> bytes:
-    """A key that similar rows share, and hashes of the row's text and of its values.
+    """Return a row's fingerprint: a key that similar rows share, a hash of its text, and a hash of its values.
 
-    Two rows are the same if the key and one hash agree. The values stay when an editor indents JSON again, or a
-    spreadsheet saves with other quotes and separators. The text stays when other options split it into other values.
+    Two rows are the same if the key and at least one hash agree. The hash of the values survives when an editor
+    reindents JSON, or a spreadsheet saves with other quotes and separators. The hash of the text survives when other
+    options split the row into other values.
     """
     if row.source:
         similar, values = row.source.translate(_TO_COMMAS, b'"\r'), _encode(row.cells).replace(b"\\r\\n", b"\\n")
@@ -47,7 +52,7 @@ def fingerprint(row: Row) -> bytes:
 
 
 def _is_same_row(entry: bytes, mark: bytes) -> bool:
-    """An entry of version 2 has only the key."""
+    """Return whether a ledger entry matches a row's fingerprint. An entry of version 2 has only the key."""
     key, text, values = _parts(entry)
     return mark.startswith(key) and (not text or text == mark[_TEXT] or values == mark[_VALUES])
 
@@ -57,7 +62,7 @@ def _parts(mark: bytes) -> tuple[bytes, bytes, bytes]:
 
 
 def scratch_database() -> sqlite3.Connection:
-    """Tables in a temporary file without a name, for what grows with the import."""
+    """Open an SQLite database in an unnamed temporary file, for data that grows with the size of the import."""
     connection = sqlite3.connect("")
     connection.executescript("pragma journal_mode = off; pragma temp_store = file")
     return connection
@@ -131,7 +136,10 @@ class Ledger:
         return (ids for _, _, ids in self._blocks(self._size_bytes))
 
     def _blocks(self, size_bytes: int) -> Iterator[tuple[int, list[bytes], list[str]]]:
-        """The end, the fingerprints and the ids of each line. The rows of a torn last line were never sent."""
+        """Yield the end offset, the fingerprints and the ids of each line of the file.
+
+        A torn last line is ignored, which is safe because its rows were never sent.
+        """
         offset = 0
         while offset < size_bytes:
             self._file.seek(offset)

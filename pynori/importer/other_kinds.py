@@ -1,4 +1,4 @@
-"""Files that the importer knows and cannot read: their names, and what to do instead."""
+"""Recognizes file formats that the importer cannot read, so that its error can name them and say what to do instead."""
 
 from __future__ import annotations
 
@@ -48,13 +48,13 @@ def is_dump(start: str) -> bool:
 
 
 def refuse_dump(start: str) -> None:
-    """Raises: BrokenFile for a dump of RavenDB, of which rows would be only a part."""
+    """Raise BrokenFile for a RavenDB dump, because importing it as rows would lose the rest of its content."""
     if is_dump(start):
         raise BrokenFile("this is a RavenDB dump or backup; use pynori import, or the route /smuggler/import")
 
 
 def refuse_text(start: str) -> None:
-    """Raises: BrokenFile when text that is not JSON is no table either."""
+    """Raise BrokenFile if text that is not JSON is evidently not a table either, such as XML, SQL or binary data."""
     probe = start[:_PROBE_LENGTH]
     for pattern, kind in _TEXT:
         if re.match(pattern, probe):

@@ -1,4 +1,4 @@
-"""What the importer takes a file for, by its beginning: the answer of a dry run."""
+"""The dry run of an import: it reads the beginning of a file, and reports its format and the first documents."""
 
 from __future__ import annotations
 

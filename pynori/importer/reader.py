@@ -1,4 +1,8 @@
-"""Decide by the beginning of a file what it holds, and read its rows."""
+"""Detects the format of a file from its beginning, and provides a `Reader` for its rows.
+
+`open_reader` chooses among JSON, CSV, Excel workbooks and files of rejected rows. A reader can make several *passes*
+over the file. A table needs a full pass, the *survey*, to find the types of its columns before its rows are read.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +45,7 @@ class Reader(ABC):
 
     @abstractmethod
     def rows(self, *, last: bool = False) -> Iterator[Row]:
-        """The rows from the beginning. last: no other pass follows."""
+        """Yield the rows from the beginning. `last` promises that no further pass follows."""
 
     def survey(self, on_progress: Callable[[], None]) -> None:  # noqa: B027
         """Read the whole file, if the rows depend on more than its beginning."""
@@ -69,7 +73,7 @@ class Reader(ABC):
 
 
 def open_reader(source: Source, options: ImportOptions) -> Reader:
-    """The reader for what the beginning of a file shows. Raises: BrokenFile, which names another kind or asks."""
+    """Return the reader for a file's format. Raises BrokenFile if the format is unsupported or ambiguous."""
     start = source.open().read(limits.IMPORT_SAMPLE_SIZE_BYTES)
     refuse_binary(start)
     if options.form == "xlsx" or start.startswith(b"PK\x03\x04") or (source.suffix == ".xlsx" and not start):
@@ -94,7 +98,10 @@ def open_reader(source: Source, options: ImportOptions) -> Reader:
 
 
 def guess_form(sample: str, suffix: str) -> str:
-    """csv, json for what begins with an array, or jsonl. The content decides where it is clear, and else the name."""
+    """Return "csv", "json" for text that begins with an array, or "jsonl".
+
+    The content decides if it is unambiguous, and otherwise the file's suffix.
+    """
     start = sample.lstrip()[:1]
     if not _SURELY_JSON.match(sample):
         has_objects = start in "[{" or re.search(r'^\{\s*"[^"\n]*"\s*:', sample, re.MULTILINE)
@@ -184,7 +191,7 @@ class CsvReader(TableReader):
     kind = "CSV"
 
     def __init__(self, source: Source, options: ImportOptions, encoding: str | None, sample: str) -> None:
-        """encoding: None while all that was seen is ASCII."""
+        """`encoding` is None if the sample is pure ASCII. The survey then looks further for the encoding."""
         super().__init__(source, options, encoding or "utf-8")
         self._is_encoding_open = encoding is None
         dialect, heading, self._first_line = guess_dialect(sample, options)

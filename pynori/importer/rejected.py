@@ -1,4 +1,8 @@
-"""The file of rejected rows: JSON lines with line, reason and row. Once the rows are mended, it can be imported."""
+"""Writes and reads the entries of the file of rejected rows.
+
+Each JSON line has the row's line number, the reason and the row itself. The user can correct the rows in that file and
+then import it.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +45,7 @@ def holds_rejections(sample: str) -> bool:
 
 
 def mended_rows(entry: Row) -> Iterator[Row]:
-    """The rows within an entry, each with the entry's line."""
+    """Yield the rows in an entry, which the user may have corrected. Each gets the line number of the entry."""
     try:
         found = msgspec.json.decode(entry.text, type=Rejection)
         if not bytes(found.row).startswith(b'"'):

@@ -1,7 +1,9 @@
-"""The files by which the next run of an import knows what this one has done. FORMAT.md describes them.
+"""Keeps the two files by which a later run of an import knows what this one has done. FORMAT.md describes them.
 
-The ledger keeps rows from being doubled. The state only saves work: it says how many rows need not be sent again, and
-holds only while file, options and database are the same. Whenever it is in doubt, all rows are sent.
+The *ledger* (`ledger.py`) prevents duplicates. The *state* only saves work: it says how many rows need not be sent
+again. It is valid only while the file, the options and the database are the same. In any doubt, all rows are sent.
+
+"Version 1" refers to state files of an earlier format, which had no ledger and can still be continued.
 """
 
 from __future__ import annotations
@@ -48,10 +50,10 @@ class State(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """Where an import keeps its files, and what tells that its input is unchanged."""
+    """Where an import keeps its files, and the facts by which it recognizes that its input is unchanged."""
 
     stem: Path  # the files are named by adding to it
-    file_size_bytes: int = -1  # -1: nothing tells, as with a pipe
+    file_size_bytes: int = -1  # -1 if the input cannot be recognized, as with a pipe
     file_modified_ns: int = 0
     cover: Cover = NO_COVER
     file_identity: str = ""  # inode and ctime: another file can have the same size and modification time
@@ -69,7 +71,7 @@ class Resume:
     """The state and the ledger of one import into one database, locked against other runs."""
 
     def __init__(self, place: Place, options: ImportOptions, target: Target, facts: DatabaseFacts) -> None:
-        """Raises: BrokenFile, OSError."""
+        """Lock and open the ledger, and adopt an earlier run's state if it is valid. Raises: BrokenFile, OSError."""
         self._place = place
         self.cover = place.cover
         self._collection = (options.collection or "").lower()
@@ -103,7 +105,7 @@ class Resume:
         temporary.replace(self._state_path)
 
     def finish(self, *, keep_ledger: bool) -> None:
-        """The import has reached the end. keep_ledger: the user may mend the file, and import it again."""
+        """Delete the files after a complete import. `keep_ledger` lets the user import a corrected file again."""
         self._state_path.unlink(missing_ok=True)
         if not keep_ledger:
             self._ledger_path.unlink(missing_ok=True)

@@ -1,7 +1,11 @@
-"""Store the rows of a reader in a target, in segments that the target confirms.
+"""Runs an import: it stores the rows of a reader in a target database, one segment of rows at a time.
 
-A run that continues another reads the file from the beginning, and does everything but send the confirmed rows. So its
-counts and its rejected rows are always those of the whole file.
+For each segment, it makes the documents, gives ids to those without one, sends them, and saves the state. A row is
+*confirmed* once its segment is in the saved state. Temporary SQLite tables remember the ids, to find rows that replace
+or collide with earlier ones.
+
+A resumed run reads the file from the beginning, and does everything except send the confirmed rows again. Its counts
+and its rejected rows are therefore always those of the whole file.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ class Counts(msgspec.Struct, rename="pascal"):
 
 
 class Observer(Protocol):
-    """Whoever tells the user of an import. An error that it raises ends the import."""
+    """Receives the events of an import, to show them to the user. An error that it raises ends the import."""
 
     def begun(self) -> None:
         """The reader has made its last guess, and storing begins."""
@@ -46,7 +50,7 @@ class Observer(Protocol):
     def note(self, text: str) -> None: ...
 
     def progress(self, counts: Counts | None) -> None:
-        """The reader has moved on. None: it still surveys the file."""
+        """Report progress. `counts` is None while the reader is still surveying the file."""
 
     def reject(self, entry: Rejection) -> None: ...
 
@@ -169,6 +173,7 @@ class _Run:
             self._resume.save()
 
     def _give_ids(self, documents: list[_Document], marks: list[bytes]) -> None:
+        """Give each document the id that an earlier run recorded for its fingerprint in `marks`, or else a new one."""
         ledger = self._resume.ledger
         if ledger.unclaimed_count or self._confirmed_count:
             for document, mark in zip(documents, marks, strict=True):
@@ -183,7 +188,7 @@ class _Run:
                 document.id = id
 
     def _send(self, documents: list[_Document]) -> None:
-        """Store those that are not confirmed yet. Ever smaller halves find the ones that the target refuses."""
+        """Store the unconfirmed documents. If the target refuses them, bisect to find the faulty ones."""
         documents = [each for each in documents if each.index >= self._confirmed_count]
         if not documents:
             return

@@ -1,7 +1,7 @@
-"""The bytes of an import, unpacked, and from the beginning as often as a reader needs them.
+"""Provides the decompressed bytes of an import's file or pipe, from the beginning, as often as a reader needs them.
 
-A pipe cannot go back, so a temporary file keeps what was read of it. The last pass adds nothing to that file: JSON,
-which needs a single pass, flows through.
+A pipe cannot seek, so what has been read from it is kept in a temporary file. The last pass adds nothing to that file.
+JSON needs only one full pass, and therefore streams through without being copied.
 """
 
 from __future__ import annotations
@@ -68,19 +68,19 @@ class Source:
             self._kept.close()
 
     def open(self, *, last: bool = False) -> io.BufferedReader:
-        """The unpacked bytes from the beginning. last: no other pass follows. Reading raises BrokenFile."""
+        """Start a pass over the decompressed bytes. `last` promises that no other follows. Reads raise BrokenFile."""
         assert self._pipe is None or not self._is_last_pass, "a pipe is gone after its last pass"
         self._is_last_pass = last
         self.offset = self._kept.seek(0)
         return _unpacking(io.BufferedReader(PulledStream(self._read)), self.compression)
 
     def packed(self) -> io.BufferedReader:
-        """The last pass, over the bytes as they came."""
+        """Start the last pass, over the original bytes without decompression."""
         self.compression = ""
         return self.open(last=True)
 
     def whole(self) -> IO[bytes]:
-        """All bytes as they came, for a reader that jumps about in them."""
+        """Return a seekable file with all of the original bytes, for a reader that needs random access."""
         self.offset = self._kept.seek(0, io.SEEK_END)
         while self._read(limits.CHUNK_SIZE_BYTES):
             pass
@@ -109,13 +109,13 @@ def peeked(file: IO[bytes], size: int) -> tuple[bytes, io.BufferedReader]:
 
 
 def unpacked(file: IO[bytes]) -> io.BufferedReader:
-    """For a reader that needs one pass, and so no temporary file. Reading raises BrokenFile."""
+    """Decompress a stream for a single pass, which needs no temporary file. Reads raise BrokenFile."""
     start, stream = peeked(file, _MAGIC_SIZE_BYTES)
     return _unpacking(stream, _compression_of(start))
 
 
 class _XzStreams:
-    """As `lzma.LZMAFile`, which takes no limit for its memory."""
+    """Decompresses xz like `lzma.LZMAFile`, but with a limit on memory, which that class does not offer."""
 
     def __init__(self, file: io.BufferedReader) -> None:
         self._file = file

@@ -1,4 +1,4 @@
-"""The rows of a SQL table or query, as the reader of an import. The source's own types decide the JSON."""
+"""Reads the rows of a SQL table or query for an import. The columns' SQL types decide their JSON types."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Selection:
 
 
 class SqlReader(Reader):
-    """It reads once, from one snapshot. Raises: InvalidArgument, SqlFailed, and BrokenFile while it reads."""
+    """Reads the source once, from one snapshot. Raises InvalidArgument, SqlFailed, and BrokenFile while reading."""
 
     def __init__(self, source: Path | str, selection: Selection, options: ImportOptions) -> None:
         from pynori.sql.addresses import SqlAddress, parse_address
@@ -164,7 +164,10 @@ def _text(json: str) -> str:
 
 
 def _key(parts: tuple[str, ...]) -> str:
-    """As a CDC sink makes it, so that one can take over. "": a part is missing."""
+    """Join the values of a primary key for an id, or return "" if one is NULL or empty.
+
+    A CDC sink makes its ids in the same way, so that it can take over after the import.
+    """
     if "null" in parts or '""' in parts:
         return ""
     return "/".join(

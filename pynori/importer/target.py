@@ -1,4 +1,7 @@
-"""What an import needs of a database. The command line reaches one over HTTP, and the server has its own."""
+"""The interface that an import needs of its database.
+
+The command line implements it over HTTP, and the server implements it for its own databases.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ class Refused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class DatabaseFacts:
-    """Which database it is, at one moment."""
+    """The identity of a database, with its change vector and number of documents at one time."""
 
     address: str
     name: str
@@ -33,7 +36,7 @@ class DatabaseFacts:
 
     @property
     def ids(self) -> list[str]:
-        """Its own id, then those of the instances whose documents it has: each node of a cluster has another."""
+        """The database's id, then the ids in its change vector. Each node's instance has a different id."""
         return [self.id, *re.findall(r"\b[A-Z]+:\d+-([^,\s]+)", self.change_vector)]
 
 

@@ -1,6 +1,8 @@
-"""JSON files that are one object around their rows: GeoJSON, answers of CouchDB and RavenDB, tables of pandas.
+"""Finds the rows in a JSON file that wraps them in one outer object, the *envelope*.
 
-An unknown object with a list in it may just as well be one document. The importer does not decide that alone.
+Known envelopes are GeoJSON, responses of CouchDB and RavenDB, and tables of pandas. They are recognized from an
+*outline* of the first object in a sample of the file. An unknown object with a list in it could just as well be a
+single document, so the importer then asks the user, or says in a note what it has assumed.
 """
 
 from __future__ import annotations
@@ -37,7 +39,10 @@ class _Outline:
 
 
 def find_envelope(sample: str, options: ImportOptions, *, is_lines: bool) -> Envelope:
-    """is_lines: the file is said to be JSON lines. Raises: BrokenFile, which asks where the rows are."""
+    """Return where the rows are, or raise BrokenFile with a question for the user.
+
+    `is_lines` means that the options or the file's name declare it to be JSON lines.
+    """
     if options.rows_at == "." or (options.rows_at is None and is_lines):
         return Envelope()
     outline = _outline(sample)
@@ -127,7 +132,7 @@ def _known(values: dict[tuple[str, ...], str]) -> Envelope | None:
 
 
 def _refuse_columns(values: dict[tuple[str, ...], str]) -> None:
-    """Raises: BrokenFile for the forms in which pandas writes a table without an object for each row."""
+    """Raise BrokenFile for the formats in which pandas writes a table without an object for each row."""
     names = [path[0] for path in values if len(path) == 1]
     by_column = names and all((name, "0") in values for name in names)
     by_index = names[:2] == ["0", "1"] and values[("0",)] == "{"

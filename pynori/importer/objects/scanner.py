@@ -1,7 +1,10 @@
-"""Cut JSON text into values while it arrives. Their text is not converted, so numbers keep all their digits.
+"""Splits a stream of JSON text into its values, without converting them, so that numbers keep all their digits.
 
-A value that is not JSON is cut out like any other, if brackets or lines show where it ends; `documents` rejects it.
-Only damage that hides where the next row begins ends the reading.
+The scanner holds a *window* of the text and a position in it. When a value reaches the end of the window, it reads more
+and drops what lies before the position.
+
+An invalid value is cut out like any other if brackets or line ends show where it ends, and `documents.py` rejects it
+later. Reading stops only at damage that hides where the next row begins.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ _validate = msgspec.json.Decoder(msgspec.Raw).decode
 
 
 class Scanner:
-    """A window on a text. It drops the text before the position when it grows."""
+    """Reads JSON values from an iterator over pieces of text."""
 
     __slots__ = ("_counted", "_ended", "_is_fresh", "_line", "_pieces", "_position", "_text")
 
@@ -69,7 +72,7 @@ class Scanner:
         return found
 
     def value(self, *, strict: bool = False) -> str:
-        """The text of the next value. strict: it must be JSON. Raises: BrokenFile."""
+        """Consume the next value and return its text. With `strict`, it must be valid JSON. Raises: BrokenFile."""
         self.peek()
         length, problem = self._measure()
         if problem and not strict:
@@ -106,7 +109,7 @@ class Scanner:
         self._expect("}", "the next member or the closing brace")
 
     def rows(self, *, open_arrays: bool) -> Iterator[Row]:
-        """All values, one after the other. open_arrays: the elements of an array are rows. Raises: BrokenFile."""
+        """Yield each top-level value as a row or, with `open_arrays`, each element of an array. Raises: BrokenFile."""
         while character := self.peek():
             if character == "[" and open_arrays:
                 yield from (text_row(line, text) for line, text in self.elements())
@@ -167,7 +170,10 @@ class Scanner:
         return rows
 
     def _loose_row(self) -> Row:
-        """An object that shares its line or has several, or else the lines of what is no object."""
+        """Read a row that is not a valid object on a line of its own.
+
+        That is an object that shares its line or spans several, or else invalid text with the lines that continue it.
+        """
         line = self.line()
         start = max(self._position - _LOOKAHEAD, 0)
         indent = len(self._text[start : self._position].rpartition("\n")[2])
@@ -240,7 +246,10 @@ class Scanner:
         return self._text[self._position - length : self._position]
 
     def _grow(self) -> bool:
-        """Double what lies ahead, so that even a long value is parsed only a few times. False at the end."""
+        """Read enough to double the unread text, so that a long value is parsed only a few times.
+
+        Return False if the input has already ended.
+        """
         if self._ended:
             return False
         self.line()

@@ -1,4 +1,9 @@
-"""The one type of a column: the first that fits all of its values, or else text."""
+"""Infers the type of a table's column from its values.
+
+A column starts with a list of candidate types. Each value that does not parse as a type rules that type out, and is
+remembered as its *misfit*. The first remaining candidate wins, and if none remains the column is text. `note` uses the
+misfits and some example values to tell the user why a column stays text, and which option would change that.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,7 @@ class ColumnSurvey:
     """What the values of one column have shown so far."""
 
     def __init__(self, name: str, kinds: Sequence[str], spelling: Spelling) -> None:
-        """kinds: the types that it may have, in the order of preference."""
+        """`kinds` lists the candidate types in the order of preference."""
         self.name = name
         self.has_values = False
         self.has_decimal_point = False  # a value such as 1.5, in which the point cannot separate thousands

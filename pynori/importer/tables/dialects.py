@@ -1,4 +1,8 @@
-"""Guess separator and quotes of CSV text: the right ones give a heading and rows of the same width."""
+"""Guesses the separator and the quotes of CSV text.
+
+A sample is parsed with each candidate separator. The best one yields a header and rows of the same width, and leaves no
+other separators in the cells. If two are equally good, the user is asked.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ from pynori.importer.tables.records import Dialect, Record, read_records
 _SEPARATORS = ",;\t|"
 _DECLARATION = re.compile(r'"?sep=([^"\'\r\n])"?[,;\t ]*[\r\n]', re.IGNORECASE)  # Excel's first line
 _SINGLE_QUOTED = re.compile(r"(?:'[^'\r\n]*'[,;\t|] ?)+'[^'\r\n]*'[\r\n]")
-# Separators as they hardly stand within a value. Prose has a space behind a comma, and a number has digits around it.
+# A separator that is unlikely to be part of a value. In prose a space follows a comma, and in a number digits do.
 _STRAY = re.compile(r'[\t|"]|;(?! )|(?<![0-9]),(?! )|,(?![ 0-9])')
 
 
@@ -42,7 +46,11 @@ def guess_dialect(sample: str, options: ImportOptions) -> tuple[Dialect, Heading
 
 
 def _rank(heading: Heading, records: list[Record]) -> tuple[bool, bool, int, int]:
-    """Higher is better: several columns, most rows fit, no other separator is left in the names, and in the values."""
+    """Return a sort key for a candidate separator, where higher is better.
+
+    Its parts are, in order: there are several columns; most rows have the header's width; the header contains no other
+    separator; and many rows fit while few contain another separator.
+    """
     if len(heading.cells) < 2:
         return False, False, 0, 0
     rows = [each for each in records if each.line >= heading.line]

@@ -1,7 +1,10 @@
-"""Find the heading of a table among its first records, and make field names of it.
+"""Finds the header row (the *heading*) of a table among its first records, and makes field names from it.
 
-The heading is the first record that is as wide as most, and does not look like a title. Lines above it are left out
-only with evidence that they are no part of the table. Otherwise the result carries a question.
+The heading is the first record that has the most common width and does not look like a title. Lines above it are
+skipped only if there is evidence that they are not part of the table. Without such evidence, or if the record looks
+like data, the result carries a question for the user.
+
+A *figure* is a number, a date or a boolean. Text above a column of figures is the strongest sign of a header.
 """
 
 from __future__ import annotations
@@ -31,7 +34,7 @@ _LIKELY_NAME = re.compile(
     r"(?i:gender|sex|role|label|message|source|target|item|unit|group|customer|employee|product|question|answer"
     r"|comment|iso[-_]?(639|3166|4217|8601)|sha[-_]?(224|256|384|512))"
 )
-_CELL_LENGTH_MAX = 300  # of the cells that are compared with these
+_CELL_LENGTH_MAX = 300  # only this much of a cell is matched against the patterns above
 _ROWS_BELOW_COMMENT = 10  # enough to tell that the line under a comment is a heading
 # Lines that psql, mysql and Markdown draw around the rows.
 DECORATION = re.compile(r"(?=.*---)(?=.*[+|])[-+|: ]+|\([0-9]+ rows?\)")
@@ -49,7 +52,7 @@ class Heading:
 
 
 def find_heading(sample: Sequence[Record], line: int | None) -> Heading:
-    """line: where the user says it is."""
+    """Return the heading of a table. `line` is the user's choice: its line, 0 for no header, or None to guess."""
     records = [each for each in sample if each.problem or (_filled(each) and not DECORATION.fullmatch(each.text))]
     records = [each for each in records if each.line >= (line or 0)]
     if not records or (line and records[0].line != line):
@@ -115,7 +118,7 @@ def _differs_by_empty_end(records: Sequence[Record], width: int) -> bool:
 
 
 def _behind_titles(records: Sequence[Record], width: int) -> int:
-    """The index of the record that looks most like the heading."""
+    """Return the index of the record that is most likely the heading, skipping the title lines above it."""
     filled_max = max((_filled(each) for each in records if len(each.cells) == width), default=0)
     if len(records[0].cells) != width and _differs_by_empty_end(records, width) and _filled(records[0]) >= filled_max:
         return 0
@@ -179,7 +182,7 @@ def _looks_like_data(records: Sequence[Record]) -> bool:
 
 
 def _evidence_in_text(records: Sequence[Record]) -> set[str]:
-    """What speaks for the first record being a "header" or a "row", where no figures decide it."""
+    """Return the evidence on whether the first record is a "header" or a "row". The set may have both or neither."""
     tops = [cell.strip() for cell in records[0].cells]
     rows = [[cell.strip() for cell in each.cells] for each in records[1:] if len(each.cells) == len(tops)]
     rows = [row for row in rows if [cell.strip('\ufeff "') for cell in row] != tops]  # joined files repeat a header

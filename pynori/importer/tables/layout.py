@@ -1,4 +1,8 @@
-"""The layout of a table, which turns its records into JSON objects. It works on many records, column by column."""
+"""Converts the records of a table to JSON objects, according to the table's `Layout`.
+
+A layout has the dialect, the spelling of values and the type of each column. Many records are converted at once, column
+by column.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +28,7 @@ class Layout:
     columns: dict[str, str]  # the type of each name, in the order of the table
 
     def rows(self, records: Sequence[Record]) -> list[Row]:
-        """A row for each record that `check_records` has seen."""
+        """Return a row for each record. The records must have passed through `check_records`."""
         whole = [record for record in records if not record.problem]
         fields: dict[str, list[str]] = {}
         metadata: dict[str, list[str]] = {}
@@ -58,7 +62,7 @@ class Layout:
 
 
 def check_records(records: Sequence[Record], heading: Sequence[str]) -> None:
-    """Give a problem to each record that is no row under this heading."""
+    """Set `problem` on each record that is empty, has the wrong number of cells, or repeats the header."""
     width = len(heading)
     names = [cell.strip() for cell in heading]
     can_repeat = width > 1 and not names[-1].isdigit()

@@ -1,7 +1,8 @@
-"""Cut CSV text into records.
+"""Splits CSV text into records, each with its cells.
 
-The `csv` module reads a regular line. It cannot go back after a quote that never closes, and allows no spaces around
-quotes, so `_Splitter` reads the others. A wrong quote costs the line in which its record begins, and no other.
+A line without quotes is simply split. Python's `csv` module reads a line with regular quotes. That module cannot
+recover from a quote that is never closed, and allows no spaces around quotes, so `_Splitter` reads all other lines.
+After a wrong quote, only the first line of the record is rejected, and reading continues with the next line.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ class TextCell(str):
 
 
 def read_records(pieces: Iterable[str], dialect: Dialect, first_line: int = 1) -> Iterator[Record]:
-    """The records of a text, from a line on. An empty line is none. Raises: BrokenFile."""
+    """Yield the records of a text, starting at `first_line`. Empty lines are skipped. Raises: BrokenFile."""
     separator, quote, trim = dialect.separator, dialect.quote, dialect.trim
     lines = _lines(pieces)
     splitter = _Splitter(lines, dialect)
@@ -145,7 +146,10 @@ class _Splitter:
         return bare[0].strip() if self._dialect.trim else bare[0], bare.end()
 
     def _quoted(self, position: int) -> tuple[str, int] | None:
-        """The value behind an opening quote, and where its cell ends. None: the quotes are text, as in `"Big" Jim`."""
+        """Return the value after an opening quote, and the position at which its cell ends.
+
+        Return None if the quotes are just part of the text, as in `"Big" Jim`.
+        """
         quote = self._dialect.quote
         parts = []
         while True:

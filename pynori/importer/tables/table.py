@@ -1,4 +1,7 @@
-"""A table under its heading: a survey of its records finds the layout, with which a second pass reads the rows."""
+"""Reads a table in two passes. The first surveys its records to infer the column types, and the second converts them.
+
+`Table` also collects the notes that tell the user what was guessed.
+"""
 
 from __future__ import annotations
 
@@ -110,7 +113,7 @@ class Table:
             yield f"Line {self._last.line} looks like a row of totals, and becomes a document like the others."
 
     def _column(self, name: str, option: str) -> str:
-        """The column that an option means. Letter case counts only where it tells two apart."""
+        """Return the column that an option names. Case is ignored unless it distinguishes two columns."""
         alike = [each for each in self._names if each.casefold() == name.strip().casefold()]
         if name in alike or len(alike) == 1:
             return name if name in alike else alike[0]
@@ -140,7 +143,7 @@ class Table:
         return ""
 
     def _check_decimal(self) -> None:
-        """Where commas are decimal marks, 1.234 is a thousand times what it is elsewhere."""
+        """Raise BrokenFile for a number such as 1.234 if the table may use decimal commas, where that means 1234."""
         numbers = [each for each in self._surveys if each.kind == "number" and each.name != self.id_field]
         if self._options.decimal or any(each.has_decimal_point for each in numbers):
             return

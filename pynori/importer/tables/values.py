@@ -1,7 +1,7 @@
-"""The text of a cell as a JSON value of a given type. Numbers keep their digits.
+"""Parses the text of a cell as a JSON value of a given type. Numbers keep their digits.
 
-Nothing is a number that no program would write as one: 007, +49, 1E5 and 0E8 are codes. Only a column that the user has
-declared to hold numbers takes those too.
+Text counts as a number only in a form in which a program would write one, so 007, +49, 1E5 and 0E8 are taken for codes.
+They are accepted as numbers only in a column whose type the user has *declared* with `--type`.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ def parser_of(kind: str, spelling: Spelling, *, is_declared: bool = False) -> Pa
 
 
 def are_plain_numbers(cells: Sequence[str], spelling: Spelling) -> bool:
-    """Whether each cell is empty or a JSON number as it stands. One match answers for all of them."""
+    """Return whether each cell is empty or already a JSON number. A single regex match checks them all."""
     joined = "\n".join(cells) + "\n"
     if spelling.decimal == "," and "." in joined:
         return False

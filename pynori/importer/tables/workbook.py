@@ -50,7 +50,7 @@ class Sheet:
     """The sheet of a name, or the only visible one with values. Everything here raises BrokenFile."""
 
     def __init__(self, file: IO[bytes], name: str | None, decimal: str | None) -> None:
-        """decimal: the mark with which numbers are written, so that they agree with numbers in cells of text."""
+        """`decimal` is the decimal mark to write numbers with, so that they match the numbers in text cells."""
         self._decimal = decimal or "."
         self._width = 0
         with _reading():
@@ -112,7 +112,10 @@ class Sheet:
         return repr(number).replace(".", self._decimal)
 
     def _iso_text(self, text: str, form: _Format) -> str:
-        """Strict Open XML has no day numbers. Like those, its values are exact only to the millisecond."""
+        """Convert a date cell of Strict Open XML, which has ISO 8601 text instead of a day number.
+
+        Like a day number, its value is exact only to the millisecond.
+        """
         try:
             value = time.fromisoformat(text) if text[2:3] == ":" else datetime.fromisoformat(text).replace(tzinfo=None)
         except ValueError:

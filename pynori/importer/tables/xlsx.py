@@ -44,7 +44,7 @@ class Cell(NamedTuple):
 
 
 class Workbook:
-    """Raises: BrokenFile, and the errors of zipfile, expat and int() for a damaged file."""
+    """An open workbook. Raises BrokenFile, and for a damaged file the errors of zipfile, expat and int()."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._archive = zipfile.ZipFile(file)
