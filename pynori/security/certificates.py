@@ -1,6 +1,8 @@
-"""Certificates, and the files in which people keep them: PEM, DER, PFX, and the last two as base64.
+"""Parses X.509 certificates from PEM, DER and PFX files. The last two may be encoded as base64.
 
-A `Certificate` reads all its fields when it is made, so a malformed one fails there and nowhere later.
+A `Certificate` reads all its fields when it is created, so a malformed one fails there and never later. It has three
+hashes. The *thumbprint* (SHA-1) is the name that people use. The *fingerprint* (SHA-256) identifies it. The *pinning
+hash* covers only its public key.
 """
 
 from __future__ import annotations
@@ -86,7 +88,10 @@ class Certificate:
         return True
 
     def covers(self, host: str) -> bool:
-        """Whether it is made out to a host name or an IP address. For messages: OpenSSL checks connections."""
+        """Return whether the certificate is for a host name or IP address. This is only for messages.
+
+        OpenSSL does the check for connections.
+        """
         try:
             return str(ipaddress.ip_address(host)) in self.hosts
         except ValueError:
@@ -96,7 +101,7 @@ class Certificate:
         return name in self.hosts or f"*.{name.partition('.')[2]}" in self.hosts
 
     def lapse(self, now: datetime) -> str:
-        """Why it is not valid at this time, as the end of a sentence; "" when it is."""
+        """Return why the certificate is not valid at this time, as the end of a sentence, or "" if it is valid."""
         if now > self.not_after:
             return f"expired on {self.not_after:%Y-%m-%d %H:%M} UTC"
         return f"is not valid before {self.not_before:%Y-%m-%d %H:%M} UTC" if now < self.not_before else ""

@@ -1,4 +1,4 @@
-"""Client certificates: what stays the same when one is renewed, and the archive in which a new one is handed out."""
+"""Identifies client certificates across renewals, and builds the zip archive in which a new one is handed out."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from pynori.security.credentials import Credential
 
 @lru_cache(limits.CERTIFICATES_CACHED_MAX)
 def client_certificate(der: bytes) -> Certificate:
-    """Raises: InvalidArgument."""
+    """Parse a client's certificate, with a cache. Raises InvalidArgument if it is malformed or too large."""
     if len(der) > limits.CERTIFICATE_SIZE_BYTES_MAX:
         limit = f"CERTIFICATE_SIZE_BYTES_MAX ({limits.CERTIFICATE_SIZE_BYTES_MAX})"
         raise InvalidArgument(f"the certificate is larger than {limit}")
@@ -24,22 +24,25 @@ def client_certificate(der: bytes) -> Certificate:
 
 
 def identity_of(certificate: Certificate) -> str:
-    """A hash of the public key and of the issuer's name. Anybody can claim that name: see `is_renewal`."""
+    """Return a hash of the public key and the issuer's name, which stays the same when a certificate is renewed.
+
+    Anybody can claim an issuer's name, so `is_renewal` has to check the signatures too.
+    """
     return hashlib.sha256(f"{certificate.pinning_hash} {certificate.issuer}".encode()).hexdigest()
 
 
 @lru_cache(limits.CERTIFICATES_CACHED_MAX)
 def is_renewal(shown: Certificate, registered: Certificate, issuers: tuple[Certificate, ...]) -> bool:
-    """Whether both have one key, and one of `issuers` has signed both.
+    """Return whether two certificates have the same key, and one of `issuers` has signed both.
 
-    The issuers must not come from the caller, who could make up a key that fits the registered signature.
+    The issuers must not come from the client, who could make up a key that fits the registered signature.
     """
     has_same_key = shown.pinning_hash == registered.pinning_hash
     return has_same_key and any(registered.is_signed_by(each) and shown.is_signed_by(each) for each in issuers)
 
 
 def file_stem(name: str) -> str:
-    """The name of a certificate as that of a file, without what a file system would take for a path."""
+    """Return a certificate's name as a safe file name, with special characters replaced by underscores."""
     return re.sub(r"^\.|[^\w .@+-]", "_", name)
 
 

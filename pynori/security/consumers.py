@@ -1,4 +1,4 @@
-"""How the consumers of a subscription are compared, by servers and by clients."""
+"""Normalizes the list of a subscription's consumers, so that servers and clients compare it in the same way."""
 
 from __future__ import annotations
 

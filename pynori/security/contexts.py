@@ -1,4 +1,7 @@
-"""OpenSSL's settings for both sides: TLS 1.2 and 1.3, forward secrecy, authenticated ciphers. Needs no extra."""
+"""Creates the TLS contexts of Python's `ssl` for clients and servers. It works without the extra `security`.
+
+They allow only TLS 1.2 and 1.3, with forward secrecy and authenticated ciphers.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ def new_context(pem: bytes | None, password: str | None = None, *, is_server: bo
     context.options |= ssl.OP_NO_RENEGOTIATION
     context.set_ciphers(CIPHERS)
     if pem is not None:
-        # `ssl` reads keys only from files. This one lies in memory.
+        # `ssl` reads keys only from files, so use a file in memory, which keeps the key off the disk.
         with open(_memory_file(), "wb", buffering=0) as file:
             file.write(pem)
             try:

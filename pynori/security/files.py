@@ -1,4 +1,8 @@
-"""Files of certificates and keys as editors, shells and stores of secrets leave them. Needs no extra."""
+"""Reads and writes the files of certificates and keys. It works without the extra `security`.
+
+Reading tolerates what editors, shells and secret stores do to such files: UTF-16, a byte order mark, base64,
+indentation and other line ends.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ class PemBlock:
         return b"-----BEGIN %b-----\n%b\n-----END %b-----\n" % (self.label.encode(), lines, self.label.encode())
 
     def der(self) -> bytes:
-        """Raises: InvalidArgument."""
+        """Return the decoded bytes of the block, or raise InvalidArgument if its base64 is damaged."""
         try:
             return base64.b64decode(b"".join(self.body.split()), validate=True)
         except binascii.Error:
@@ -57,7 +61,7 @@ def unwrapped(data: bytes) -> bytes:
 
 
 def read_file(path: Path) -> bytes:
-    """Raises: InvalidArgument, which names the file."""
+    """Return the content of a file of bounded size. Raises InvalidArgument, whose message names the file."""
     try:
         with path.open("rb") as file:
             data = file.read(CERTIFICATE_FILE_SIZE_BYTES_MAX + 1)

@@ -1,7 +1,10 @@
-"""The credentials that a node holds, and their file in the data directory. FORMAT.md describes it.
+"""Stores the TLS credentials that a node currently uses in a file of its data directory. FORMAT.md describes it.
 
-A file that cannot be read stops the start. The certificate of the settings cannot stand in for it: that one may have
-been replaced because its key has leaked.
+A certificate can be replaced while the cluster runs, so the one in use may differ from the one in the file that the
+settings name. `Held` records both, and `node.py` explains why a node may use two at once.
+
+If the stored file cannot be read, the node does not start. It must not fall back to the certificate of the settings,
+because that may have been replaced after its key leaked.
 """
 
 from __future__ import annotations
@@ -25,14 +28,14 @@ VERSION = 1
 
 @dataclass(frozen=True, slots=True)
 class Held:
-    """What a node must not forget."""
+    """The credentials and certificates that a node must remember across restarts."""
 
-    of_file: Credential  # what the file of the settings held last
+    of_file: Credential  # the credential last seen in the file that the settings name
     serving: Credential  # shown to clients
     known: Credential  # shown to nodes
     introduced: frozenset[str] = frozenset()  # fingerprints of the cluster that it joins, until it has the state
     has_peers: bool = False
-    waiting: Credential | None = None  # for all nodes, as soon as all are up
+    waiting: Credential | None = None  # a replacement for all nodes, which waits until all of them are up
 
 
 class _Versioned(msgspec.Struct):
@@ -49,7 +52,10 @@ class _Stored(_Versioned):
 
 
 class HeldFile:
-    """`key` encrypts the whole file. Without one, `password` encrypts the private keys in it. Its methods block."""
+    """Reads and writes the file. Its methods block.
+
+    `key` encrypts the whole file. Without a key, `password` encrypts the private keys in it.
+    """
 
     def __init__(self, directory: Path, password: str | None, key: Key | None) -> None:
         self._path = directory / (PLAIN if key is None else SEALED)
@@ -57,7 +63,10 @@ class HeldFile:
         self._key = key
 
     def read(self, of_file: Credential) -> Held:
-        """of_file: what the file of the settings holds now. It is served if it has changed. Raises: CannotStart."""
+        """Return the stored credentials. Raises: CannotStart.
+
+        `of_file` is the credential that the settings' file has now. If it has changed, it becomes the serving one.
+        """
         try:
             content = read_file(self._path, self._key)
             version = msgspec.json.decode(content, type=_Versioned).version
@@ -84,7 +93,7 @@ class HeldFile:
         return Held(of_file, serving, known, stored.introduced, stored.has_peers, waiting)
 
     def write(self, held: Held) -> None:
-        """Raises: OperationFailed."""
+        """Store the credentials, or delete the file if they add nothing to the settings. Raises: OperationFailed."""
         try:
             if held != Held(held.of_file, held.of_file, held.of_file):
                 replace_file(self._path, self._encoded(held), self._key)
@@ -105,7 +114,7 @@ class HeldFile:
 
 
 def seal_held_file(directory: Path, key: Key) -> None:
-    """For the first start with a master key. Later starts do not read a plain file. Raises: OSError."""
+    """Encrypt the plain file at the first start with a master key. Later starts ignore a plain one. Raises: OSError."""
     if (directory / PLAIN).exists():
         replace_file(directory / SEALED, (directory / PLAIN).read_bytes(), key)
         _remove(directory / PLAIN)

@@ -1,7 +1,8 @@
-"""The keys of one node, in a file that its master key encrypts: one for the cluster's state, one for each database.
+"""The key ring: a node's encryption keys, in a file that is encrypted with its master key.
 
-Two more files stand in when that one is damaged or lost: a copy, and one with the key of the state alone. With the last
-the server starts and serves its plain databases, and the keys of the others can be posted again.
+The ring has the *system* key for the cluster's state, and one key for each encrypted database. Two more files serve as
+fallbacks if that file is damaged or lost: a full copy, and one with only the system key. With the latter, the server
+still starts and serves its unencrypted databases, and the keys of the others can be supplied again.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from pynori.security.sealed_files import read_file, replace_file
 KEYS = "keys.sealed"  # in the data directory
 KEYS_COPY = "keys.sealed.copy"
 SYSTEM_KEY = "system-key.sealed"
-FILES = (KEYS, KEYS_COPY, SYSTEM_KEY)  # in the order in which they are read; they are written in the other
+FILES = (KEYS, KEYS_COPY, SYSTEM_KEY)  # read in this order, and written in the reverse order
 FORMAT = 1
 
 
@@ -38,13 +39,13 @@ def has_ring(directory: Path) -> bool:
 class _Saved(msgspec.Struct, frozen=True, rename="pascal"):
     format: int
     system: bytes
-    # From then on a state in the clear is somebody else's, and must not get at the keys.
+    # Once this is set, an unencrypted cluster state must come from elsewhere, and must not get access to the keys.
     system_is_encrypted: bool = False
     databases: dict[str, bytes] = {}  # by the name in lower case
 
 
 class KeyRing:
-    """Reads are lookups. Changes block until they are durable, and raise StorageFailed."""
+    """The keys in memory. Reads do no I/O. Changes block until they are durable, and raise StorageFailed."""
 
     def __init__(self, path: Path | None = None, master: Key | None = None) -> None:
         """A new ring, which is not saved yet. Without a path it stays in memory."""
@@ -106,7 +107,7 @@ class KeyRing:
         return None if secret is None else Key(secret)
 
     def put(self, name: str, key: Key | None) -> None:
-        """None removes the key of a database."""
+        """Store the key of a database, or remove it if `key` is None."""
         with self._changing:
             others = {each: secret for each, secret in self._saved.databases.items() if each != name.lower()}
             if key != self.get(name):

@@ -1,6 +1,6 @@
-"""A secret key of 256 bits: how people write it, and the keys that are derived from it.
+"""A 256-bit secret key: how it is parsed from bytes or base64, and how further keys are derived from it.
 
-Only derived keys encrypt, one for each purpose. No message and no `repr` shows a key.
+A key never encrypts anything itself. A separate key is derived for each purpose. No message and no `repr` shows a key.
 """
 
 from __future__ import annotations
@@ -25,10 +25,7 @@ class Key:
     __slots__ = ("secret",)
 
     def __init__(self, given: str | bytes, name: str = "the key") -> None:
-        """given: the bytes, or their base64 as it is typed or saved. `name` begins the message.
-
-        Raises: InvalidArgument.
-        """
+        """Accept the raw bytes or their base64, or raise InvalidArgument with a message that begins with `name`."""
         if not isinstance(given, str | bytes):
             raise InvalidArgument(f"{name} must be {KEY_FORM}, got {type(given).__name__}")
         self.secret = given if isinstance(given, bytes) and len(given) == KEY_SIZE_BYTES else _decode(given, name)
@@ -46,7 +43,10 @@ class Key:
         return hashlib.blake2b(purpose.encode(), key=self.secret, digest_size=KEY_SIZE_BYTES).digest()
 
     def engine_secret(self) -> bytes:
-        """What the engine asks of a `key=`. Raises: BadRequest when libsodium is not installed."""
+        """Install the engine's cipher, and return the derived key for the engine's `key=` argument.
+
+        Raises BadRequest if libsodium is not installed.
+        """
         install_cipher()
         return self.derive("pynori storage")
 
@@ -74,7 +74,7 @@ def key_in(path: Path | None) -> Key | None:
 
 
 def check_value(key: Key | None) -> str:
-    """Tells keys apart without showing them; "" for none."""
+    """Return a value that distinguishes keys without revealing them, or "" for no key."""
     return "" if key is None else key.derive("pynori check value").hex()
 
 

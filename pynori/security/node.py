@@ -1,8 +1,10 @@
-"""The TLS of one node: the credentials that it shows, and the certificates that it takes for those of nodes.
+"""The TLS state of one node: the credentials that it presents, and the certificates that it accepts as those of nodes.
 
-A node shows clients its newest credential. It shows other nodes the newest one that all of them know, so a node that
-was down during a renewal still finds its cluster. The data directory keeps both, since the file of the settings may
-hold neither. `server/security/renewal.py` decides when they change; pynori/cluster/PROTOCOL.md has the steps.
+A node presents its newest credential (`serving`) to clients. To other nodes it presents the newest one that all of them
+know (`known`), so a node that was down during a renewal can still join its cluster. Both are stored in the data
+directory (`held.py`), because the file that the settings name may have neither.
+
+`server/security/renewal.py` decides when they change, and pynori/cluster/PROTOCOL.md has the steps.
 """
 
 from __future__ import annotations
@@ -27,7 +29,7 @@ from pynori.security.server_contexts import create_server_context
 
 
 class NodeTls:
-    """Raises: CannotStart, when the files of the settings cannot be used."""
+    """A node's credentials and TLS contexts. Raises CannotStart if the files that the settings name are unusable."""
 
     def __init__(self, settings: Settings, clock: Clock) -> None:
         self._settings = settings
@@ -44,7 +46,10 @@ class NodeTls:
         self.client = ClientTls(context, unchecked, self._may_answer)  # for the connections that this node makes
 
     async def restore(self, key: Key | None) -> None:
-        """Hold what the data directory has kept, and keep changes there. key: the state's. Raises: CannotStart."""
+        """Load the credentials from the data directory, and store later changes there. Raises: CannotStart.
+
+        `key` is that of the cluster's state, if it is encrypted.
+        """
         file = HeldFile(self._settings.data_dir, self._settings.certificate_password, key)
         try:
             await self.hold(file.read(self.held.of_file))
@@ -84,7 +89,7 @@ class NodeTls:
         return certificate.thumbprint in named or certificate.fingerprint in named
 
     def _may_answer(self, der: bytes) -> bool:
-        """Whether this node takes the server with this certificate for a node. The settings may name one too."""
+        """Return whether a server with this certificate is accepted as a node. A well-known certificate counts too."""
         if self.is_node(der):
             return True
         try:

@@ -1,9 +1,11 @@
-"""Encrypted streams over binary files, by libsodium's secretstream (XChaCha20-Poly1305).
+"""Encrypted and authenticated ("sealed") streams over binary files, by libsodium's secretstream.
 
     stream := MAGIC version(1 byte) header(24 bytes) message*
 
 The first message is empty, and tells a wrong key from later damage. Each further message holds CHUNK_SIZE_BYTES. The
 last one holds fewer and is marked as final. So the reader notices changed, exchanged, missing and added bytes.
+
+The cipher is XChaCha20-Poly1305.
 """
 
 from __future__ import annotations
@@ -121,7 +123,7 @@ class _SealedReader(io.RawIOBase):
         return bytes(plain)
 
     def _take(self, size_bytes: int) -> bytes:
-        """Fewer bytes only at the end of the file."""
+        """Read `size_bytes` bytes, or fewer at the end of the file."""
         taken = b""
         while len(taken) < size_bytes and (piece := self._file.read(size_bytes - len(taken))):
             taken += piece

@@ -1,4 +1,4 @@
-"""Small files that are read and replaced whole, encrypted where there is a key."""
+"""Reads and atomically replaces small files, which are encrypted if a key is given."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from pynori.security.sealed import SealedWriter, read_sealed
 
 
 def read_file(path: Path, key: Key | None) -> bytes:
-    """Raises: OSError, WrongKey, Corrupt."""
+    """Return a file's content, decrypted if there is a key. Raises: OSError, WrongKey, Corrupt."""
     with path.open("rb") as file:
         return (file if key is None else read_sealed(file, key, str(path))).read()
 

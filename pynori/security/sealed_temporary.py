@@ -1,6 +1,7 @@
-"""Temporary files without a name, encrypted where they hold the data of an encrypted database.
+"""Unnamed temporary files, which are encrypted if they hold the data of an encrypted database.
 
-Such a file has a random key of its own, which exists in memory only. It is a row of sealed blocks of equal size.
+Such a file has its own random key, which exists only in memory. It consists of blocks of equal size that are encrypted
+separately, so it supports seeking.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ def temporary_file(memory_bytes_max: int, folder: Path | None = None, *, encrypt
 
 
 class _SealedBlocks(io.RawIOBase):
-    """Keeps one block in the clear, and seals it when another one is needed."""
+    """Keeps one decrypted block in memory, and encrypts it into the file when another block is needed."""
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file = file
@@ -79,7 +80,7 @@ class _SealedBlocks(io.RawIOBase):
         self._file.close()
 
     def _turn_to_offset(self) -> int:
-        """Have the block of the present offset in the clear; returns the offset in it."""
+        """Make the block at the current offset the one in memory, and return the offset within that block."""
         number, start = divmod(self._offset, BLOCK_SIZE_BYTES)
         if number == self._number:
             return start

@@ -1,10 +1,11 @@
-"""The server's side of handshakes: it asks for a client certificate, and takes whichever the client has the key of.
+"""Creates the TLS contexts with which the server accepts connections.
 
-Authentication decides about the certificate afterwards, when it can tell a stranger why it refuses. Sessions are never
-resumed: each connection proves its key and leaves nothing behind.
+The server asks for a client certificate, and the handshake accepts any whose key the client has. Authentication judges
+the certificate afterwards, when it can tell the client why it is refused. Sessions are never resumed, so each
+connection proves its key and leaves no state behind.
 
-pyOpenSSL makes the context, and the transport uses it through the functions of the OpenSSL in `cryptography`. Python's
-own `ssl` cannot accept an unknown certificate, and many builds of it hide OpenSSL's functions.
+pyOpenSSL creates the context, and the native transport uses it through the functions of the OpenSSL in `cryptography`.
+Python's own `ssl` cannot accept an unknown certificate, and many builds of it hide OpenSSL's functions.
 """
 
 from __future__ import annotations

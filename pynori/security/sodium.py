@@ -1,4 +1,8 @@
-"""The door to libsodium, which PyNaCl brings. The library is loaded at its first use."""
+"""Access to libsodium through PyNaCl, which is loaded at its first use.
+
+`install_cipher` gives the storage engine the addresses of libsodium's functions. `seal` and `unseal` encrypt and
+decrypt small values in Python.
+"""
 
 from __future__ import annotations
 
@@ -56,7 +60,7 @@ def install_cipher() -> None:
 
 
 def _gives_the_vector(library: ctypes.CDLL) -> bool:
-    """In place, as the engine calls them."""
+    """Return whether the library reproduces the published test vector, working in place as the engine does."""
     encrypt, decrypt = library[_EXPORTS[0]], library[_EXPORTS[1]]
     data, tag = ctypes.create_string_buffer(_VECTOR_PLAIN), ctypes.create_string_buffer(len(_VECTOR_TAG))
     size, bound = ctypes.c_ulonglong(len(_VECTOR_PLAIN)), (_VECTOR_BOUND, ctypes.c_ulonglong(len(_VECTOR_BOUND)))
@@ -69,13 +73,16 @@ def _gives_the_vector(library: ctypes.CDLL) -> bool:
 
 
 def seal(key: bytes, plain: bytes, place: bytes, nonce: bytes = b"") -> bytes:
-    """Encrypt with XChaCha20-Poly1305 under a random nonce, unless one is given. It opens only with this `place`."""
+    """Encrypt with XChaCha20-Poly1305, under a random nonce unless one is given.
+
+    `place` is the additional authenticated data: `unseal` succeeds only with the same value.
+    """
     nonce = nonce or SystemRand().random_bytes(NONCE_SIZE_BYTES)
     return nonce + bytes(sodium().crypto_aead_xchacha20poly1305_ietf_encrypt(plain, place, nonce, key))
 
 
 def unseal(key: bytes, sealed: bytes, place: bytes) -> bytes | None:
-    """What `seal` was given. None: the key or the place is another, or the bytes were changed."""
+    """Decrypt the result of `seal`. Return None if the key or `place` differs, or if the bytes were changed."""
     decrypt = sodium().crypto_aead_xchacha20poly1305_ietf_decrypt
     from nacl.exceptions import CryptoError
 

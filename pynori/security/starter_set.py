@@ -1,4 +1,7 @@
-"""A folder with what a secured cluster needs: an authority, certificates for servers and administrator, settings."""
+"""Creates a folder with all that a secured cluster needs to start.
+
+That is a certificate authority, a certificate for the servers, one for an administrator, and a settings file.
+"""
 
 from __future__ import annotations
 
