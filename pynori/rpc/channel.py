@@ -39,7 +39,7 @@ else:
 
 
 class Channel:
-    """Raises: CannotStart without libnghttp2."""
+    """Makes calls to one address. Creating it raises CannotStart if libnghttp2 is missing."""
 
     def __init__(self, address: Address, tls: sockets.ClientTls | None = None) -> None:
         require_library()
@@ -104,7 +104,7 @@ class Channel:
         """Begin to connect, unless that has begun."""
         if self._dialing is None or (self._dialing.done() and not self.is_connected):
             self._dialing = asyncio.create_task(self._dial())
-            self._dialing.add_done_callback(lambda task: task.cancelled() or task.exception())  # nobody need wait
+            self._dialing.add_done_callback(lambda task: task.cancelled() or task.exception())  # marks an error as seen
         return self._dialing
 
     async def _connected(self, timeout_s: float | None) -> _Connection:
@@ -118,7 +118,7 @@ class Channel:
         return dialing.result()
 
     async def _dial(self) -> _Connection:
-        """The kernel accepts connections for a frozen server too, so one counts only with the server's first bytes."""
+        """Connect, and wait for the server's first bytes. The kernel accepts connections even for a frozen server."""
         timeout_ms = limits.RPC_CLIENT_CONNECT_TIMEOUT_MS
         _, connection = await sockets.dial(
             self.address, lambda: _Connection(self.address, self._connections), timeout_ms, self._tls
@@ -233,6 +233,7 @@ class ClientStream(Generic[Request, Response]):
         return self._call.is_malformed or self._call.expected > limits.RPC_CLIENT_MESSAGE_SIZE_BYTES_MAX
 
     def _check_end(self) -> None:
+        """Raise the RpcError that explains how the call has ended, unless it has ended well."""
         call, fields = self._call, self._call.fields or {}
         connection: _Connection = call.session
         if call.status == Status.OK and call.expected < 0:
@@ -301,7 +302,10 @@ class _Connection(_Base):
             call.state.wake()
 
     def _tick(self) -> None:
-        """Ticks are counted, not seconds, so a process that was itself suspended blames no server."""
+        """Ping a server that is silent while calls are open, and close the connection if it stays silent.
+
+        Ticks are counted instead of seconds, so that a client that was itself suspended does not blame the server.
+        """
         self._silent_ticks = 0 if self.has_heard or not self.calls else self._silent_ticks + 1
         self.has_heard = False
         self._ticker = self.loop.call_later(limits.RPC_CLIENT_TICK_MS / 1_000, self._tick)

@@ -1,10 +1,14 @@
-"""One connection of a gRPC server: from the events of a call to its handler, within the limits of memory.
+"""One connection of a gRPC server. It takes each call from its headers to its handler, within limits on memory.
 
-A handler of a `Route` gets the call and its request, and ends the call once, at any later time, with `Call.reply` or
-`fail`. It costs no task and no timer: it keeps the deadline itself. `stream.py` has handlers that are coroutines.
+The native base class `Session` speaks HTTP/2, and calls `advance` when something has happened to a call. A route's
+handler gets the call and its request. It ends the call once, at any later time, with `Call.reply` or `fail`. It needs
+no asyncio task and no timer, and enforces the deadline itself. `stream.py` has handlers that are coroutines.
 
-Small messages are bounded by the number of calls. A large one needs a part of the connection's room. A call that finds
-none waits for it, while flow control holds back the rest of its request.
+The memory for small messages is bounded by the number of calls. A large message has to reserve *room*, which is a part
+of the connection's RPC_CONNECTION_ROOM_BYTES. A call that finds no room waits, while flow control holds back the rest
+of its request.
+
+A *turn* is one iteration of the event loop. At most RPC_CALLS_PER_TURN calls begin in it, and the others are queued.
 """
 
 from __future__ import annotations
@@ -90,7 +94,7 @@ def fail(call: Call, error: PynoriError | RpcError) -> None:
 
 
 def defect(call: Call, error: Exception) -> None:
-    """End a call whose handler has raised what it should not."""
+    """Log an unexpected exception of a handler, and end its call with an internal error."""
     log.error("rpc", f"{call.path.decode('ascii')} failed: {error!r}", error=error)
     fail(call, InternalError("the call has met a defect of the server. Its log has the details."))
 
@@ -103,7 +107,11 @@ else:
 
 
 class Connection(_Base):
-    """`Call.state` is None or `_QUEUED`, then the route while the request arrives, then `_RUNNING` or a `Follower`."""
+    """The server's side of one connection.
+
+    `Call.state` starts as None or `_QUEUED`. It is the route while the request arrives, and then `_RUNNING` or a
+    `Follower`.
+    """
 
     def __init__(self, shared: Shared) -> None:
         self.shared = shared
@@ -182,7 +190,7 @@ class Connection(_Base):
         route = self.routes.get(call.path)
         if route is None:
             raise self.refusal(call)
-        if call.timeout == -2:
+        if call.timeout == -2:  # the header is malformed
             raise RpcError(Status.INTERNAL, "grpc-timeout must be up to 8 digits and a unit, such as 500m")
         if (fields := call.fields) is not None:
             if fields.get(b"grpc-encoding", b"identity") not in ENCODINGS:
@@ -215,7 +223,10 @@ class Connection(_Base):
         self.arriving.add(call)
 
     def await_request(self, call: Call) -> None:
-        """Let the next message come. Raises: RpcError, Overloaded."""
+        """Check the announced size of the next message, and let the client send it once there is room.
+
+        Raises: RpcError, Overloaded.
+        """
         if call.is_malformed:
             raise RpcError(Status.INTERNAL, "the prefix of a message is invalid")
         if call.expected > limits.RPC_MESSAGE_SIZE_BYTES_MAX:
@@ -228,7 +239,7 @@ class Connection(_Base):
             call.grant()
 
     def next_request(self, call: Call, method: Method[Any, Any]) -> Message | None:
-        """Take the first message that has arrived. None: it waits for room. Raises: RpcError, Overloaded."""
+        """Decode the first message, or return None if it has to wait for room. Raises: RpcError, Overloaded."""
         data = call.messages[0]
         if type(data) is Compressed:
             compressed, data = data, _inflated(call, data, limits.RPC_SMALL_SIZE_BYTES)
@@ -272,9 +283,10 @@ class Connection(_Base):
     # ---------------------------------------------------------------- room for large messages
 
     def reserve(self, call: Call, size_bytes: int, then: Callable[[], object] | None = None) -> bool:
-        """Whether the call has room, which it keeps until it closes. Raises: Overloaded.
+        """Reserve room for a call until it closes, and return whether it has the room now. Raises: Overloaded.
 
-        Otherwise it waits: `then`, or else `advance`, is called once it has room. If it closes first, it is finished.
+        If not, the call waits, and `then` (by default `advance`) is called once it has room. If the call closes before
+        that, it is finished.
         """
         if call.reserved or call.is_closed:
             return True
@@ -290,7 +302,7 @@ class Connection(_Base):
         return True
 
     def keep(self, call: Call, size_bytes: int) -> None:
-        """Change the room that a call has. What it gives up goes to those that wait."""
+        """Change a call's reservation to `size_bytes`, and give any freed room to the calls that wait."""
         self._reserved_bytes += size_bytes - call.reserved
         call.reserved = size_bytes
         while self._waiting and self._reserved_bytes < limits.RPC_CONNECTION_ROOM_BYTES:

@@ -1,4 +1,7 @@
-"""Methods and their messages as protobuf's own descriptors, one file for each package, for the reflection service."""
+"""Describes methods and their messages as protobuf descriptors, for the reflection service.
+
+The classes mirror the parts of protobuf's `descriptor.proto` that are needed. Each package becomes one file.
+"""
 
 from __future__ import annotations
 

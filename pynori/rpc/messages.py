@@ -1,6 +1,7 @@
-"""The messages of the package `norikv.v1`. `norikv.proto` explains each field, and a test holds the two equal.
+"""The protobuf messages of the key-value service (package `norikv.v1`), in the notation of `schema.py`.
 
-Fields that NoriKV does not have are numbered from 101 in the messages that it has, so that it can add its own.
+`norikv.proto` explains each field, and a test checks that the two agree. The protocol is that of the NoriKV project.
+Fields that Pynori adds to one of NoriKV's messages are numbered from 101, so that NoriKV can add its own.
 """
 
 from __future__ import annotations

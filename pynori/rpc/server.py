@@ -1,4 +1,4 @@
-"""The connections of one gRPC address together: the pings that find dead ones, and an orderly stop."""
+"""Manages all connections of one gRPC address: it pings silent ones to find those that are dead, and drains them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pynori.rpc.stream import Stream
 
 
 class RpcServer(Shared):
-    """Whoever listens makes a `Connection` of this for each socket."""
+    """The state that the connections share. The listener creates a `Connection` with it for each socket."""
 
     def __init__(self, routes: list[Route], budget_bytes: int) -> None:
         super().__init__(routes, budget_bytes)

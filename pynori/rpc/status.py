@@ -1,4 +1,7 @@
-"""How a call ends: the status codes of gRPC, and the way of Pynori's errors into trailers and out of them."""
+"""The status codes of gRPC, and the conversion of Pynori's errors to the trailers that end a call.
+
+It also builds and parses the HTTP/2 GOAWAY frame with which a server refuses a whole connection.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +86,10 @@ def as_rpc_error(error: errors.PynoriError | RpcError) -> RpcError:
 
 
 def refusal_frame(reason: bytes) -> bytes:
-    """A GOAWAY in place of the server's SETTINGS. After SETTINGS, gRPC's clients would reconnect without a pause."""
+    """Return a GOAWAY frame with a reason, to be sent instead of the server's SETTINGS.
+
+    If SETTINGS came first, gRPC's clients would reconnect without a pause.
+    """
     return (8 + len(reason)).to_bytes(3) + _REFUSAL + reason
 
 

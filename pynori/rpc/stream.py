@@ -56,7 +56,7 @@ class Stream:
                 connection.await_request(call)
             elif (request := connection.next_request(call, self.method)) is not None:
                 connection.keep(call, 0)
-                await asyncio.sleep(0)  # one read can bring thousands
+                await asyncio.sleep(0)  # yield to other connections, since one read can bring thousands of messages
                 return request
             await self.next_event()
         return None
