@@ -1,7 +1,12 @@
-"""Cleans up the sources of CDC sinks that are gone, alone or with their database. The leader does it.
+"""Cleans up PostgreSQL after a CDC sink has been removed, alone or with its database. The cluster's leader does this.
 
-A slot that is left behind fills the source's disk. So the cluster remembers it, through outages and restarts, together
-with the changes that its task has made to tables.
+A sink reads through a *replication slot*, which makes PostgreSQL keep its write-ahead log. A slot that is left behind
+therefore fills the source's disk. The sink may also have made *alterations* to the source's tables and publication. The
+cluster's state has an entry for each slot with these alterations, which survives outages and restarts.
+
+An entry whose task no longer exists is *abandoned*. This service drops its slot and undoes its alterations, and retries
+until that succeeds. An alteration that another sink still needs is not undone. It is passed on as a *bequest* to the
+entry of that sink, the *heir*.
 """
 
 from __future__ import annotations
@@ -106,6 +111,7 @@ class CdcSlots(Service):
             await self._state.driver.propose("cdc_slot.put", {"key": key, "entry": None})
 
     async def _drop(self, key: str, *, is_retry: bool) -> None:
+        """Clean up the source of one abandoned entry, and remove the entry. A failure is reported only on a retry."""
         others = dict(registered_slots(self._state))
         if (entry := others.pop(key, None)) is None:
             return
@@ -139,7 +145,11 @@ class _UndoFailed(OperationFailed):
 def _remove(
     entry: Entry, others: Mapping[str, Entry], living: Collection[str], folders: Folders
 ) -> dict[str, list[Alteration]]:
-    """Return, by key, the alterations that other tasks take over. A later task may have been given the same names."""
+    """Drop an entry's slot and undo its alterations. Return, by key, the alterations that other entries inherit.
+
+    `living` has the keys of those `others` whose tasks still exist. A later task may have been given the same slot or
+    publication, which is then kept. Blocks.
+    """
     from pynori.cdc.slots import remove_slot
     from pynori.cdc.undo import undo_all
     from pynori.sql.addresses import parse_address

@@ -1,4 +1,7 @@
-"""External replication: everything of a database goes to one of another cluster, or to another one here."""
+"""External replication: a task that sends all of a database to another database, in this cluster or in another.
+
+This module reads and validates the definitions of such tasks. The links themselves are run by `Replication`.
+"""
 
 from __future__ import annotations
 
@@ -24,7 +27,7 @@ class ReplicationTask(TaskDefinition):
     def __init__(self, stored: Mapping[str, Any]) -> None:
         super().__init__(stored)
         self.database: Final = str(stored.get("Database") or "")  # the target, if the connection string names none
-        self.delay_ms: Final = _read_delay_ms(stored)  # the age at which it sends a change
+        self.delay_ms: Final = _read_delay_ms(stored)  # How old a change must be before it is sent.
 
 
 def replication_tasks(record: Mapping[str, Any]) -> list[ReplicationTask]:
@@ -41,7 +44,7 @@ def _read_delay_ms(stored: Mapping[str, Any]) -> int:
 
 
 def checked(task: dict[str, Any]) -> dict[str, Any]:
-    """A definition as it is stored. Raises: InvalidArgument."""
+    """Validate a task's delay, and return the definition as it is to be stored. Raises InvalidArgument."""
     return {**task, DELAY: timespan_text(duration_ms(DELAY, task.get(DELAY)))}
 
 
@@ -59,7 +62,10 @@ def destination_of(record: Mapping[str, Any], task: ReplicationTask) -> Destinat
 
 
 class Feed(Task):
-    """`Replication` keeps a link for each one that runs here. The link reconnects by itself."""
+    """Represents an external replication to the task runner.
+
+    It does no work itself. `Replication` keeps a link for each feed that runs here, and the link reconnects by itself.
+    """
 
     def __init__(self, replication: Replication, destination: Destination) -> None:
         self.id, self.key = destination.task_id, f"replication/{destination.task_id}"
@@ -76,13 +82,13 @@ class Feed(Task):
 
 
 def feeds(replication: Replication, record: Mapping[str, Any]) -> list[Feed]:
-    """The tasks that are switched on and have an address."""
+    """Return a `Feed` for each task of a record that is enabled and has an address."""
     destinations = (destination_of(record, task) for task in replication_tasks(record) if not task.is_disabled)
     return [Feed(replication, each) for each in destinations if each.urls]
 
 
 def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
-    """What clients read of a task beside the fields that all types have."""
+    """Return the JSON fields that clients read of a replication task, in addition to those that all tasks have."""
     destination = destination_of(record, ReplicationTask(task))
     return {
         "ConnectionStringName": task.get("ConnectionStringName") or "",

@@ -1,7 +1,11 @@
-"""Keeps the deletions that an instance will have to send if it takes an external replication over.
+"""Keeps the tombstones that an instance will have to send if it takes over an external replication.
 
-The responsible instance notes its change vector and its last etag. When the target has accepted that etag, it publishes
-the vector as the task's status. Each other instance finds there up to which of its own etags the target has everything.
+Only the responsible instance runs such a task, but any other may have to continue it. Those others must not purge a
+tombstone that the target has not received.
+
+The responsible instance therefore notes its change vector and its last etag from time to time. When the target has
+accepted that etag, the instance publishes the vector as the task's status. Each other instance looks up its own entry
+in that vector, which is the etag up to which the target has its writes, and keeps all later tombstones.
 """
 
 from __future__ import annotations
@@ -21,11 +25,14 @@ from pynori.server.tasks.external_replication import replication_tasks
 from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
 
-OWNER = "external replication of other instances"  # of tombstones
+OWNER = "external replication of other instances"  # The name under which tombstones are held.
 
 
 class ReplicationStandby(Part):
-    """It has a timer only while the database has other instances and a task."""
+    """Publishes the progress of this instance's external replications, and holds tombstones for the others.
+
+    Its timer runs only while the database has both other instances and such a task.
+    """
 
     def __init__(self, database: Database, record: Record, state: ClusterState, replication: Replication) -> None:
         self._database = database

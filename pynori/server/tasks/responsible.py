@@ -1,4 +1,8 @@
-"""Says which member of a database does which task, and tells the runner. All nodes agree, by the record."""
+"""Decides which member of a database runs which task.
+
+The decision is computed from the database's record alone, so all nodes agree without communicating. `ClusterHost`
+passes it on to the task runner of an instance.
+"""
 
 from __future__ import annotations
 
@@ -28,11 +32,12 @@ def cdc_sink_ids(record: Mapping[str, Any]) -> set[int]:
 
 
 def responsible_node(record: Mapping[str, Any], task_id: int) -> str:
-    """The tag of the member that does a task; "" when nobody can.
+    """Return the tag of the member that runs a task, or "" if none can.
 
-    A task's mentor does it while it is a member. The members take the other tasks in turn, so each has as many as the
-    others. The tasks of a silent member go to the others. When it becomes a rehab, those that are left take all tasks
-    in turn. A task that is pinned stays with its mentor for as long as that has an instance that serves.
+    A task may name a preferred node, its *mentor*, which runs it while that is a member. The other tasks are dealt out
+    to the members round-robin. While a member is silent, only its own tasks move to others. Once it becomes a Rehab,
+    all tasks are dealt out again among the remaining members. A *pinned* task stays with its mentor for as long as that
+    has an instance which is not retired.
     """
     topology = Topology.of_record(record)
     members = sorted(topology.members)
@@ -64,6 +69,7 @@ class ClusterHost(Host):
         self._state = state
 
     def is_responsible(self, task: Task) -> bool:
+        """Return whether this node runs a task. One without an id runs on the first member that is fit for it."""
         record = self._state.records.shared(self._database.name)
         if task.id:
             return responsible_node(record, task.id) == self._state.node_tag
@@ -74,7 +80,7 @@ class ClusterHost(Host):
         return next((tag for tag in members if tag not in unfit), "") == self._state.node_tag
 
     def has_majority(self) -> bool:
-        """A node on its own is its majority, also while its full disk takes no changes of the cluster's state."""
+        """Return whether this node reaches a majority. A single node always does, even while its disk is full."""
         return self._state.driver.is_alone or not self._state.driver.is_cut_off
 
     async def confirm_majority(self) -> None:
@@ -82,7 +88,11 @@ class ClusterHost(Host):
             await self._state.driver.read_barrier()
 
     async def expired(self, documents: list[StoredDocument]) -> None:
-        """The guard of a cluster-wide transaction would keep the id taken. One that has moved since stays."""
+        """Delete the guards that cluster-wide transactions have left for documents that have expired.
+
+        A guard is a compare-exchange value, which would otherwise keep the document's id taken. One that has changed
+        since the expired version is kept.
+        """
         name, values = self._database.name, self._state.compare_exchange
         transactions_id = self._state.records.topology(name).transactions_id
         guards = {GUARD_PREFIX + each.id: guard_index(each.change_vector, transactions_id) for each in documents}

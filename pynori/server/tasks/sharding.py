@@ -27,7 +27,11 @@ def _refusals(list_name: str, task: Definition) -> list[str]:
 
 
 def _parquet_refusals(task: Definition) -> list[str]:
-    """All files of a table in format 2 have the same columns, on which independent shards cannot agree."""
+    """Return why shards cannot run an ETL task that writes Parquet files.
+
+    In format 2, all files of a table have the same columns. Independent shards cannot agree on those, so they must be
+    declared.
+    """
     if (task.get("FormatVersion") or 1) == 1:
         return []
     declared = {table["TableName"].lower() for table in task.get("OlapTables") or () if table.get("Columns")}

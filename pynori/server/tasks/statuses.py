@@ -1,4 +1,7 @@
-"""How far ongoing tasks have come, as the cluster has agreed. Each type of tasks gives its status its own fields."""
+"""Reads and writes the statuses of ongoing tasks in the cluster's state.
+
+A status records how far a task has come. It is a JSON object whose fields depend on the type of the task.
+"""
 
 from __future__ import annotations
 
@@ -18,14 +21,15 @@ class TaskKey(NamedTuple):
 
 
 def read_status(state: ClusterState, database: str, task_id: int) -> Mapping[str, Any]:
-    """Empty when no node has published one."""
+    """Return the status of a task. It is empty if no node has published one."""
     found: Mapping[str, Any] = state.tables[STATUSES].get(database.lower(), {}).get(str(task_id), {})
     return found
 
 
 async def publish_status(state: ClusterState, key: TaskKey, status: Mapping[str, Any]) -> bool:
-    """Returns whether the cluster has taken it."""
-    # The command would stop a node of version 0.1. So a cluster's first one also waits for nodes that are down.
+    """Propose a task's new status to the cluster, and return whether it was committed."""
+    # This command would stop a node of version 0.1. A cluster's first status is therefore refused until the versions of
+    # all nodes are known, including those that are down.
     if not state.tables[STATUSES] and not state.knows_all_levels():
         return False
     try:

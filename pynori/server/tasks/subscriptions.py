@@ -1,4 +1,4 @@
-"""The subscriptions of a database in the cluster's state, and which member serves each."""
+"""Stores the subscriptions of a database in the cluster's state, and decides which member serves each."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ def start_in(database: Database, start: str) -> Mapping[str, Any]:
 
 
 class ClusterSubscriptions(Store):
-    """Those of one database, which need not be open."""
+    """The subscriptions of one database, which need not be open."""
 
     def __init__(self, state: ClusterState, database: str, network: Network | None = None) -> None:
-        """database: the name of a group. network: is needed to set a position in a sharded database."""
+        """`database` is the name of a group. `network` is needed only to set a position in a sharded database."""
         self._state = state
         self._database = database
         self._network = network
@@ -44,7 +44,8 @@ class ClusterSubscriptions(Store):
     async def change(self, command: str, fields: dict[str, Any], request: str = "") -> Any:
         state = self._state
         state.require_upgraded("subscriptions", Feature.SUBSCRIPTIONS)
-        # The command would stop a node of version 0.1. So a cluster's first one also waits for nodes that are down.
+        # This command would stop a node of version 0.1. A cluster's first subscription is therefore refused until the
+        # versions of all nodes are known, including those that are down.
         if not state.tables[TABLE] and not state.knows_all_levels():
             raise NodesNotReachable("the first subscription of a cluster needs every node, to check its version")
         has_consumers = CONSUMERS in fields.get("entry", fields.get("changes", ()))
@@ -55,7 +56,11 @@ class ClusterSubscriptions(Store):
         return (await state.propose_once(request, f"subscription.{command}", named))[1]
 
     def responsible(self, entry: Entry) -> str:
-        """Its mentor, else the instance of its slot. Only the subscriptions of a member that fails move."""
+        """Return the tag of the member that serves a subscription, or "" if none can.
+
+        That is its mentor node if it has one that is a member. Otherwise the subscription's `Slot`, a number, selects
+        one of the instances round-robin. When a member fails, only its own subscriptions move.
+        """
         record = self._state.records.shared(self._database)
         if not runs_tasks(record):
             return ""

@@ -1,6 +1,11 @@
-"""Parses and checks a client's configuration of a backup. Its errors are InvalidArgument, and quote no secret.
+"""Parses and validates a client's configuration of a backup.
 
-The settings that say where backups may be stored are checked when a task is defined, and again for each backup.
+`checked` returns the JSON of a backup task as it is stored in the record. `configuration_of` parses what a backup holds
+and where it goes, and `plan_of` adds a task's schedule and retention. Errors are raised as InvalidArgument, and never
+quote a secret.
+
+`Places` enforces the server's settings that say where backups may be stored. They are checked when a task is defined,
+and again for each backup.
 """
 
 from __future__ import annotations
@@ -28,7 +33,7 @@ LOCAL, S3 = "Local", "S3"
 SCRIPT: Final = "GetBackupConfigurationScript"
 DAYS: Final = "CronDayMatching"  # "Both" or "Either"; a stored task without it is of version 0.1.0, and means "Either"
 _FREQUENCIES: Final = ("FullBackupFrequency", "IncrementalBackupFrequency")
-RESTORED_AT, RESTORED_FROM = "RestoredAt", "RestoredFromGroup"  # of a task that a restore has brought
+RESTORED_AT, RESTORED_FROM = "RestoredAt", "RestoredFromGroup"  # fields of a task that came from a restore
 AGE, COUNT = "MinimumBackupAgeToKeep", "MinimumBackupCountToKeep"
 # By kind of destination, the fields that the Python client insists on when it reads the settings.
 _DESTINATIONS: Final = {
@@ -51,7 +56,7 @@ class Configuration:
     destinations: Mapping[str, Mapping[str, Any]] = field(repr=False)  # their settings, by kind
     encryption: str  # one of _MODES; "": encrypted if the database is
     key: Key | None
-    has_indexes: bool  # a full backup holds their files
+    has_indexes: bool  # Whether a full backup includes the files of the indexes.
     notes: tuple[str, ...]  # a sentence for each setting that has no effect
     restored: Restored | None = None
 
@@ -62,7 +67,7 @@ class Configuration:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """A task that is switched on."""
+    """The parsed definition of an enabled backup task."""
 
     id: int
     name: str
@@ -100,6 +105,7 @@ def configuration_of(given: Mapping[str, Any], *, needs_destination: bool = True
 
 
 def plan_of(task: Mapping[str, Any]) -> Plan:
+    """Parse the stored definition of a task. Raises InvalidArgument if it cannot run."""
     created_at = max(LONG_AGO, time_in(task, "CreatedAt") or LONG_AGO)
     return Plan(
         task["TaskId"], str(task["Name"]), bool(task.get("PinToMentorNode")), configuration_of(task), _schedule(task),
@@ -135,7 +141,7 @@ def with_day_matching(task: Mapping[str, Any], earlier: Mapping[str, Any] | None
     )
     task = {**task, DAYS: (earlier.get(DAYS) or "Either") if earlier and is_repeated else "Both"}
     if not task.get("Disabled"):
-        _schedule(task)  # the two days may never meet
+        _schedule(task)  # Validate it again, since the two kinds of day may never coincide.
     return task
 
 
@@ -148,7 +154,7 @@ def destination_kinds(given: Mapping[str, Any]) -> list[str]:
 
 
 def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
-    """What clients read of a definition beside the fields that all types of tasks have."""
+    """Return the JSON fields that clients read of a backup task, in addition to those that all tasks have."""
     encryption, kinds = task.get("BackupEncryptionSettings"), destination_kinds(task)
     mode = encryption.get("EncryptionMode") if isinstance(encryption, Mapping) else None
     shown_fields = ("RetentionPolicy", *_FREQUENCIES, "TimeZone")
@@ -225,7 +231,10 @@ def _object(given: Mapping[str, Any], name: str) -> dict[str, Any]:
 
 
 def _word(given: Mapping[str, Any], name: str, words: tuple[str, ...]) -> str:
-    """A value of one of RavenDB's enumerations, by its name or its number; "": none is given."""
+    """Return the name of a field's value in one of RavenDB's enumerations, or "" if the field is missing.
+
+    A client may give the value by its name or by its number.
+    """
     if given.get(name) is None:
         return ""
     for number, word in enumerate(words):
@@ -251,7 +260,10 @@ class Places:
         return Bucket(given)
 
     def folder(self, text: str) -> Path:
-        """The folder that a client names, without links. A relative path begins at Backup.LocalRootPath."""
+        """Return the folder that a client names, with symbolic links resolved, if backups are allowed there.
+
+        A relative path begins at Backup.LocalRootPath.
+        """
         root, given = self._settings.backup_root, Path(text.strip())
         if "\0" in text or "://" in text:
             raise InvalidArgument("'FolderPath' must be the path of a folder. For a bucket, use 'S3Settings'.")

@@ -1,4 +1,8 @@
-"""What an open database does for its backups: it keeps tombstones for them, and ends them before its files close."""
+"""The part of an open database that supports its backups.
+
+An incremental backup has to record deletions, so this part keeps each tombstone until every enabled task has backed it
+up to all of its destinations. It also owns the running backups, and ends them before the database's files close.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +18,11 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.tasks.backups.definition import destination_kinds
 from pynori.server.tasks.backups.status import Made, agreed_status, leading_group
 
-OWNER = "backups"  # of tombstones
+OWNER = "backups"  # The name under which tombstones are held.
 
 
 class DatabaseBackups(Part):
-    """`follow` is also called when the status of a task has changed."""
+    """The backups of one open database. `follow` is also called when the status of a task has changed."""
 
     def __init__(self, database: Database, state: ClusterState) -> None:
         self.runs = Tasks()
@@ -40,7 +44,7 @@ class DatabaseBackups(Part):
             self._database.tombstones.release(OWNER)
 
     def _etag_in(self, made: Made | None) -> int:
-        """Up to which a backup has the items of this instance, whichever instance has made it."""
+        """Return the etag of this instance up to which a backup is complete, even if another instance made it."""
         if made is None:
             return 0
         own_id = self._database.id

@@ -1,4 +1,7 @@
-"""Statuses, progress and results of backups as RavenDB's clients read them. Sizes and `CurrentAt` are our additions."""
+"""Converts the statuses, progress and results of backups to the JSON that RavenDB's clients read.
+
+The sizes and `CurrentAt` are Pynori's additions.
+"""
 
 from __future__ import annotations
 
@@ -73,7 +76,7 @@ def progress(running: Progress) -> dict[str, Any]:
 
 
 def result(made: Mapping[str, Made], notes: Sequence[str]) -> dict[str, Any]:
-    """A BackupResult. Here, as in RavenDB's, the directory is the name of the chain's folder alone."""
+    """Return RavenDB's BackupResult. As in RavenDB, its directory is only the name of the chain's folder."""
     written = [f"Wrote {backup_file.directory}/{backup_file.name}" for backup_file in made.values()] or [
         "Nothing has changed"
     ]
@@ -116,6 +119,7 @@ def _destination(given: DestinationStatus | None) -> dict[str, Any]:
 
 
 def _newest(known: Status) -> DestinationStatus:
+    """Return the status of the destination that has the most recent backup."""
     return max(known.destinations.values(), key=lambda each: _began(each.last) or "", default=DestinationStatus())
 
 

@@ -1,7 +1,10 @@
-"""What backup tasks have done. The cluster's state has it, so each node can tell it, and can take a task over.
+"""The statuses of backup tasks: what each has written so far, and when its next backup is due.
 
-No backup waits for the cluster: a change counts on its node at once, and is proposed until it is agreed on. A status
-that is lost costs at most one more full backup.
+Statuses are stored in the cluster's state, so that any node can report them and can take a task over. No backup waits
+for the cluster, though. A change takes effect on its own node at once, and is proposed in the background until the
+cluster has committed it. A status that is lost costs at most one extra full backup.
+
+A *chain* is a full backup with the incremental backups that follow it.
 """
 
 from __future__ import annotations
@@ -21,11 +24,11 @@ from pynori.cluster.state import ClusterState
 from pynori.server.tasks.backups.definition import Plan
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
 
-FEATURE = "backup tasks"  # as nodes of an earlier level lack it
+FEATURE = "backup tasks"  # The feature's name in the error about nodes that are too old for it.
 
 
 class Made(msgspec.Struct, frozen=True):
-    """One file."""
+    """Describes one backup file that has been written."""
 
     began_at: datetime
     duration_ms: int
@@ -37,16 +40,16 @@ class Made(msgspec.Struct, frozen=True):
     is_snapshot: bool
     is_encrypted: bool
     size_bytes: int
-    chain_size_bytes: int  # with the files before it
+    chain_size_bytes: int  # The size of this file and of the earlier ones in its chain.
     documents: int
-    instance: str  # whose etag follows
+    instance: str  # The id of the instance that made the backup, to which `last_etag` refers.
     last_etag: int
     change_vector: str
     raft_index: int
 
 
 class DestinationStatus(msgspec.Struct, omit_defaults=True):
-    """Each destination has chains of its own, so one that fails leaves no gap in another."""
+    """The status of one destination. Each has its own chains, so a failure of one leaves no gap in another."""
 
     full: Made | None = None
     incremental: Made | None = None  # the last of the same chain
@@ -75,14 +78,14 @@ class Progress(msgspec.Struct, frozen=True):
 
 
 class Status(msgspec.Struct, omit_defaults=True):
-    """Of one task, or of a database's last one-time backup."""
+    """The status of one backup task, or of a database's last one-time backup."""
 
     node: str = ""  # that ran it last
     operation_id: int = 0
     destinations: dict[str, DestinationStatus] = {}
     progress: Progress | None = None
     delayed_until: datetime | None = None
-    skipped_at: datetime | None = None  # when a run began that somebody killed: what was due by then is left out
+    skipped_at: datetime | None = None  # When the last killed run began. Backups that were due by then are skipped.
 
     @property
     def error(self) -> str:
@@ -93,6 +96,7 @@ class Status(msgspec.Struct, omit_defaults=True):
         latest = now + timedelta(milliseconds=limits.BACKUP_CLOCK_SKEW_MS_MAX)
 
         def since(time: datetime | None) -> datetime:
+            """Return the time from which the schedule counts, given the time of the last backup, if any."""
             # A time from a clock that was far ahead must not stop all backups until then.
             times = (time or plan.created_at, self.skipped_at)
             return max((each for each in times if each and each <= latest), default=LONG_AGO)
@@ -144,7 +148,7 @@ class Statuses:
 
     @contextmanager
     def changing(self, key: TaskKey) -> Iterator[Status]:
-        """The status, for a block that changes it and does not wait."""
+        """Yield a status for the `with` block to modify, and then queue it for publishing. The block must not await."""
         status = self.get(key)
         yield status
         self._unpublished[key] = msgspec.to_builtins(status)
@@ -159,7 +163,7 @@ class Statuses:
                 await asyncio.sleep(limits.BACKUP_LOOK_MS / 1_000)
 
     async def publish(self) -> bool:
-        """Returns whether the cluster has taken the changes."""
+        """Propose all unpublished changes to the cluster, and return whether it has accepted them."""
         for key in list(self._unpublished):
             status = self._unpublished[key]
             if not await publish_status(self._state, key, status):

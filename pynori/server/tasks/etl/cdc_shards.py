@@ -1,9 +1,13 @@
-"""Lets a CDC sink read all shards of its database. It runs on the shard with the first bucket, and commits atomically.
+"""Lets a CDC sink read all shards of its database.
 
-The instances of each shard replicate on their own, so a failover can lose a part of a commit and keep its position. A
-sink therefore waits after each commit until all Members have it. The stored state asks for the documents of its own
-commit to be read from the source again, and the next commit withdraws that. Any change of the Members ends the run, so
-the next one repairs those documents.
+A sink reads existing documents through `Holdings`, and `ShardedHoldings` extends that to the other shards. The sink
+runs on the shard with the first bucket, and each of its commits is atomic across the shards.
+
+The instances of each shard replicate independently, though. A failover can thus lose one shard's part of a commit,
+while the sink's position survives on another shard. To guard against that, the sink waits after each commit until all
+Members have it (`settle`). In addition, the state that a commit stores asks for that commit's documents to be read from
+the source again, and only the next commit withdraws the request. Any change of the Members ends the run, so the next
+run repairs those documents.
 """
 
 from __future__ import annotations
@@ -28,7 +32,8 @@ from pynori.sharding.shards import Instance, together
 from pynori.sql.postgresql import Interrupted
 
 READ: Final = "cdc read"  # a call that runs one of _READS of an instance's `Holdings`
-REPLICATED: Final = "cdc replicated"  # a call that returns when so many other instances have all that one has
+# A call that returns once a given number of other instances have all that the called one has.
+REPLICATED: Final = "cdc replicated"
 _READS: Final = ("conflicts", "conflict_count", "conflicted", "attachment", "count", "mark", "page")
 INTERRUPT_LOOK_S: Final = 0.2
 Result = TypeVar("Result")
@@ -51,7 +56,8 @@ async def serve_read(database: Database, name: str, *arguments: Any) -> tuple[st
 class ShardedHoldings(Holdings):
     """The documents of all shards, for as long as the shards and their Members stay the same.
 
-    A mark has the last etag of each shard's instance, as a JSON object in the place of the instance's id.
+    A `Mark` is normally an instance's id and its last etag. Here the first element is instead a JSON object with the
+    last etag of each shard's instance, and the second is 0.
     """
 
     def __init__(self, database: Database, instance: ShardInstance) -> None:
@@ -111,6 +117,7 @@ class ShardedHoldings(Holdings):
                 yield [(id, json) for id, json in page]
 
     async def settle(self) -> None:
+        """Wait until all Members of each shard have its writes. Raises Unavailable if the Members have changed."""
         replicated = [shard for shard in self._map.shards if len(shard.members) > 1]
         send = self._shards.network.send
         await together(
@@ -129,7 +136,10 @@ class ShardedHoldings(Holdings):
         return [result for _, result in results]
 
     def _wait_for(self, work: Coroutine[Any, Any, Result]) -> Result:
-        """Wait for the event loop, but not beyond the end of the run, which has to let go of its slot."""
+        """Run a coroutine on the event loop, and wait for its result.
+
+        Raises Interrupted as soon as the run ends, so that the run can release its replication slot.
+        """
         future = asyncio.run_coroutine_threadsafe(work, self._loop)
         while not concurrent.futures.wait([future], INTERRUPT_LOOK_S).done:
             if self.interrupt.is_set:

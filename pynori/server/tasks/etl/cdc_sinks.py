@@ -1,4 +1,10 @@
-"""Runs a CDC sink in a server: connects the capture of `pynori.cdc` to the cluster, and reports its state."""
+"""Runs a CDC sink in a server: connects the capture of `pynori.cdc` to the cluster, and reports its state.
+
+A *CDC sink* (change data capture) is a task that turns the rows of PostgreSQL tables into documents. Its *capture*
+first loads the tables, and then streams their changes from a replication slot. `CdcSink` starts the capture, and stores
+its progress and failed documents in the cluster's state. It also registers the slot there, together with the
+*alterations* that the sink has made in the source, so that both can be cleaned up later (`cdc_slots.py`).
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Deletes the documents that a script has delivered to a queue with `DeleteProcessedDocuments`.
 
-A deletion replaces the document for everybody. So it waits until every other ETL script of the database that reads the
-collection has sent that version too. The waiting documents are known only in memory: if the node forgets them, they
-stay in the database, which loses nothing.
+The deletion replaces the document in the item stream, so a slower ETL script would never see its content. A deletion
+therefore waits until every other script of the database that reads the collection has sent that version too. The
+waiting documents are known only in memory. If the node forgets them, they stay in the database, so nothing is lost.
 """
 
 from __future__ import annotations

@@ -1,11 +1,12 @@
 """What all kinds of ETL tasks share: progress that the cluster keeps, failed documents, and statistics.
 
-A task has one or more pipelines, such as one for each script. Every instance makes all of them, for statistics and to
-hold tombstones; the runner of the responsible member runs those that are enabled.
+A task consists of one or more *pipelines*, each with its own progress: one for each script, or a single one for a CDC
+sink. Every instance creates all pipelines, to report statistics and to hold tombstones. Only the responsible member
+runs those that are enabled.
 
-Users steer a pipeline through the definition of its task, so any node can accept a request and none is lost in a
-takeover. A reset gives the pipeline another generation, which voids its stored progress. A retry raises a counter in
-the definition, and is carried out when the pipeline finds that its progress has another count.
+Users control a pipeline by changing the definition of its task, so any node can accept a request, and none is lost in a
+takeover. A reset gives the pipeline a new *generation*, which voids its stored progress. A retry increments a counter
+in the definition, and is carried out when the pipeline finds that its progress has a different count.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
-"""Hands documents that a verification wants repaired to the run of a script, which writes them between two batches.
+"""Passes the documents that a verification wants repaired to the run of a script, which writes them between batches.
 
-A document is left out if it has changed since its entry was made. Its earlier changes are in the target by then, and
-later ones follow, so a repair never overwrites a newer version.
+An *entry* is a document together with the script's output for it. A document is left out if it has changed since its
+entry was made. Otherwise its earlier changes are already in the target and later ones will follow, so a repair never
+overwrites a newer version.
 """
 
 from __future__ import annotations
@@ -18,19 +19,21 @@ from pynori.etl.source import etag_of
 
 
 class Resend(NamedTuple):
+    """A request to write some entries again. `refused` receives those that the target refuses."""
+
     entries: list[Entry]
     etags: dict[str, int]  # of their ids, when the entries were made
     refused: asyncio.Future[list[Failed]]
 
 
 class Resends:
-    """Belongs to the event loop. It holds one request at a time."""
+    """Holds the pending request for a repair, one at a time. Belongs to the event loop."""
 
     def __init__(self) -> None:
         self.next: asyncio.Future[Resend] = asyncio.get_running_loop().create_future()
 
     async def ask(self, entries: list[Entry], etags: dict[str, int]) -> list[Failed]:
-        """Return the entries that the target has refused. Raises: Unavailable."""
+        """Submit a repair, wait for it, and return the entries that the target has refused. Raises Unavailable."""
         if self.next.done():
             raise Unavailable("the task is still busy with an earlier repair")
         request = Resend(entries, etags, asyncio.get_running_loop().create_future())
