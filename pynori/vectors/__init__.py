@@ -1,1 +1,1 @@
-"""Vectors in an index: their forms in JSON, the lists that hold them, and what makes them of texts."""
+"""Vector search: reading vectors from JSON, storing and searching them in an index, and embedding texts as vectors."""

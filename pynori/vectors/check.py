@@ -1,4 +1,8 @@
-"""Verifies the vectors of an index against V1 to V4 of FORMAT.md, for `pynori check`."""
+"""Verifies the vectors of an index against the invariants V1 to V4 of FORMAT.md, for `pynori check`.
+
+It walks through the sketches of all lists and compares each with its vector. It then checks that every vector of every
+entry had a sketch. `lists.py` explains the terms.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ _CODES_OFFSET = SKETCH_HEAD.size + 8  # after scale and loss, whose last bits ma
 
 
 def check_vectors(index: IndexSnapshot) -> Iterator[str]:
-    """The problems of all vector fields. It holds about 100 bytes for each entry of one field."""
+    """Yield a message for each violated invariant. This needs about 100 bytes of memory per entry of one field."""
     try:
         for name, field in vector_fields(index).items():
             if field.dimensions:
@@ -72,7 +76,9 @@ def _check_entries(index: IndexSnapshot, field: VectorField, sketched: Counter[i
 
 
 def _record(index: IndexSnapshot, field: VectorField, entry: int) -> tuple[int, int, list[bytes]]:
-    """Term, serial and vectors. A record that is missing or malformed has no vectors, and the serial -1."""
+    """Return the term, the serial and the vectors of an entry's record, or (0, -1, []) if it is
+    missing or malformed.
+    """
     record, size = index.meta(field.record_key(entry)) or b"", field.space.vector_size
     if len(record) <= RECORD_HEAD.size or (len(record) - RECORD_HEAD.size) % size:
         return 0, -1, []

@@ -1,7 +1,8 @@
-"""Turns texts into vectors by the user's function. Its calls block, and belong in a thread.
+"""Turns texts into vectors by calling the user's embedding function. Calls block, so they must run in a thread.
 
-A ValueError refuses a text for good, if the function accepts a plain one. So does a CallFailed that comes again and
-again for one text. After any other failure an index tries again.
+The main task is to tell a bad text from a failing model. A batch that fails is halved until the text at fault stands
+alone. That text is rejected permanently if the function raises ValueError for it, or CallFailed several times, while it
+still accepts a plain test sentence. Any other failure is raised as OperationFailed, and the index tries again later.
 """
 
 from __future__ import annotations
@@ -56,7 +57,11 @@ class RetryLater(OperationFailed):
 
 
 class Embedder:
-    """model: its name, if it has one. parallel: several threads may be in the function at once."""
+    """Wraps an embedding function with batching, retries and caches.
+
+    model: the name of the model, if it has one.
+    parallel: whether several threads may call the function at once.
+    """
 
     def __init__(self, embed: Embed, model: str = "", *, parallel: bool = False, clock: Clock | None = None) -> None:
         self._clock = clock or SystemClock()
@@ -69,10 +74,10 @@ class Embedder:
         self._unwritten: LruCache[int, Vector] = LruCache(EMBEDDING_UNWRITTEN_KEPT)  # by the hash of their text
 
     def vectors(self, texts: Sequence[str]) -> dict[str, Vector | ValueError]:
-        """The vector of each text, or why it was refused. Raises: OperationFailed.
+        """Return the vector of each text, or the ValueError with which it was rejected. Raises: OperationFailed.
 
-        Vectors that were made before a failure wait for the next try. Else a rate limit would stop each try at the
-        same text, and the user would pay for the texts before it again and again.
+        Vectors that were computed before a failure are cached for the next attempt. Otherwise a rate limit would stop
+        each attempt at the same text, and the user would pay for the earlier texts again and again.
         """
         found: dict[str, Vector | ValueError] = {
             text: vector for text in texts if (vector := self._unwritten.pop(_hash(text)))
@@ -90,14 +95,17 @@ class Embedder:
         return found
 
     def question(self, text: str) -> Vector:
-        """The vector of a query's text, which is kept for its next pages. Raises: ValueError, OperationFailed."""
+        """Return the vector of a query's text. It is cached for the next pages. Raises: ValueError, OperationFailed."""
         vector = self._questions.get(text) or self._call([text])[0]
-        if len(text) <= len(vector.data):  # so the memory is bounded
+        if len(text) <= len(vector.data):  # Long texts are not cached, which bounds the cache's memory.
             self._questions.put(text, vector)
         return vector
 
     def _add(self, texts: Sequence[str], found: dict[str, Vector | ValueError], tries: int = 1) -> None:
-        """Embed texts, and halve them until those that are refused stand alone. tries: of a single text, with this."""
+        """Embed texts into `found`, halving the batch until the rejected ones stand alone.
+
+        `tries` counts the attempts for a single text, including this one.
+        """
         try:
             found.update(zip(texts, self._call(texts), strict=True))
             self._call_size = min(self._call_size + 1 / EMBEDDING_CALL_TEXTS_MAX, EMBEDDING_CALL_TEXTS_MAX)
@@ -120,7 +128,10 @@ class Embedder:
             found[texts[0]] = ValueError(f"the embedding model failed {tries} times for this text: {failure}")
 
     def _check_model(self) -> None:
-        """Services refuse a wrong key or a missing model name as they refuse a text. Raises: OperationFailed."""
+        """Raise OperationFailed if the model rejects even a plain sentence.
+
+        Services report a wrong key or a missing model name in the same way as a bad text, and this tells them apart.
+        """
         try:
             self._call([_PLAIN_TEXT])
         except ValueError as error:
@@ -156,7 +167,7 @@ def _hash(text: str) -> int:
 
 
 def embedder_for(embedder: Embedder | None, model: str) -> Embedder:
-    """The embedder, if its vectors can be compared with those of a model. Raises: OperationFailed."""
+    """Return the embedder, or raise OperationFailed if there is none or it has another model than the index."""
     if embedder is None:
         raise OperationFailed(NO_EMBEDDER)
     if model and embedder.model and model != embedder.model:

@@ -1,7 +1,12 @@
-"""Writes the vectors of one field: a record for each entry, and their sketches in inverted lists.
+"""Writes the vectors of one field into an index, organized for approximate nearest neighbour search.
 
-A sketch joins the list with the nearest centre. A list that has grown too long is split by k-means, so the lists follow
-the data and nothing is trained beforehand. Sketches of replaced and deleted vectors stay until a sweep meets them.
+Each entry has a *record*, which holds its vectors. Each vector also has a *sketch*: a quantized copy, labelled with the
+entry and the *serial* number of the record. Sketches are clustered into *lists*, each with a centre, so that a search
+can read only the lists near its query. A list is stored in blocks. FORMAT.md describes the bytes.
+
+A new sketch joins the list with the nearest centre. A list that grows too long is split by k-means, so the lists follow
+the data and need no training in advance. When a vector is replaced or deleted, its sketch stays behind as a dead one. A
+*sweep* removes those from a few lists at a time, once there are too many.
 """
 
 from __future__ import annotations
@@ -18,13 +23,13 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexWriter
 
 BLOCK_SIZE: Final = 65_000  # part of the format
-_SPLIT_PARTS: Final = 4  # of a list that is just too long
+_SPLIT_PARTS: Final = 4  # Into about how many parts a list is split when it has just exceeded the limit.
 _SPLIT_ROUNDS: Final = 5
-_LIVE_PER_DEAD_MIN: Final = 8  # records; with fewer, lists are swept
+_LIVE_PER_DEAD_MIN: Final = 8  # Lists are swept while there are fewer live records than this for each dead one.
 
 
 class ListWriter:
-    """One field in one commit. It keeps `field` up to date, and the caller stores that."""
+    """Changes the vectors of one field within one commit. It updates `field`, which the caller must then store."""
 
     def __init__(self, writer: IndexWriter, field: VectorField) -> None:
         self.field = field
@@ -68,6 +73,7 @@ class ListWriter:
         self._writer.set_meta(self.field.centres_key, None)
 
     def _place(self) -> None:
+        """Append each new sketch to the list with the nearest centre, and split the lists that get too long."""
         lists = self.field.lists
         stored = self._writer.meta(self.field.centres_key)
         centres = pieces(stored or self._space.centre(b"".join(self._new)), self._space.sketch_size)
@@ -96,15 +102,17 @@ class ListWriter:
         return groups
 
     def _split(self, sketches: list[bytes]) -> list[list[bytes]]:
+        """Cluster sketches by k-means into groups that are well below the limit for a list."""
         most = limits.VECTOR_LIST_SKETCHES_MAX
         groups = [[each] for each in sketches[:: most // _SPLIT_PARTS]]
         for _ in range(_SPLIT_ROUNDS):
             groups = list(self._grouped(sketches, [self._space.centre(b"".join(each)) for each in groups]).values())
-        # No centres tell equal vectors apart, so a group that is still large is dealt out.
+        # k-means cannot separate equal vectors, so a group that is still too large is divided round-robin.
         counts = [len(group) // (most * 3 // 4) + 1 for group in groups]
         return [group[start::count] for group, count in zip(groups, counts, strict=True) for start in range(count)]
 
     def _sweep(self, number: int) -> None:
+        """Remove the dead sketches from one list, and the records of its entries that no longer have the field."""
         field, kept = self.field, []
         for sketch in self._read(number):
             entry, serial, position = SKETCH_HEAD.unpack_from(sketch)

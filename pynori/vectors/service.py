@@ -31,7 +31,10 @@ class _Answer(msgspec.Struct):
 
 @dataclass(frozen=True, slots=True)
 class EmbeddingService:
-    """An `Embed`. key_file: holds the bearer token; it is read for each request, so that the token can change."""
+    """An embedding function (`Embed`) that calls a service over HTTP.
+
+    `key_file` holds the bearer token. It is read for each request, so that the token can be changed.
+    """
 
     url: str
     model: str | None = None
@@ -72,7 +75,7 @@ def _failure(status: int, message: str, retry_after: str) -> OperationFailed:
 
 
 def _seconds(retry_after: str) -> float:
-    """Of a Retry-After header, which has seconds or a date; 0 for anything else."""
+    """Return the delay in a Retry-After header, which holds either seconds or a date, or 0 if it is invalid."""
     from email.utils import parsedate_to_datetime
 
     if retry_after.isdecimal():

@@ -1,4 +1,8 @@
-"""Where the vectors of a field lie in an index, and how a snapshot is searched. FORMAT.md has the bytes."""
+"""Describes where an index stores the vectors of a field, and searches them in a snapshot.
+
+`lists.py` explains records, sketches and lists, and FORMAT.md describes the bytes. The engine scores vectors by
+*likeness*. Except for binary vectors it ranges from -1 to 1, whereas the similarity that users give ranges from 0 to 1.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ _shared_space = lru_cache(_SHARED_SPACES_MAX)(VectorSpace)
 
 
 class VectorField(msgspec.Struct):
-    """What an index notes of one field with vectors."""
+    """The description of one vector field, which the index stores as JSON under FIELDS_KEY."""
 
     number: int
     source: str
@@ -70,9 +74,11 @@ class VectorField(msgspec.Struct):
         self, snapshot: IndexSnapshot, vector: bytes, count: int, similarity_min: float, within: Matches | None,
         exact: bool,
     ) -> dict[int, float]:  # fmt: skip
-        """The likeness of each entry that has one of the `count` nearest values. exact: all lists are read.
+        """Find the `count` nearest values, and return the likeness of each entry that has one of them.
 
-        similarity_min: from 0 for the opposite to 1 for the same.
+        similarity_min: from 0 for opposite vectors to 1 for equal ones.
+        within: if given, only these entries are considered.
+        exact: read all lists. Otherwise a large field is searched only in part.
         """
         entries = self.entries if within is None else min(self.entries, len(within))
         sketches = sum(self.lists)

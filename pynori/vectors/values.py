@@ -51,7 +51,7 @@ def is_created(value: Any) -> bool:
 
 
 def items_of(value: Any) -> Iterator[Any]:
-    """What stands for one vector each in a value. Null, blank texts and empty arrays stand for none."""
+    """Yield each part of a value that stands for one vector. Null, blank strings and empty arrays yield nothing."""
     if isinstance(value, list) and value and isinstance(value[0], float):  # the usual form
         yield value
     elif isinstance(value, dict) and isinstance(value.get("@vector"), str):
@@ -66,7 +66,10 @@ def items_of(value: Any) -> Iterator[Any]:
 
 
 def read_vector(item: Any, source: str) -> Vector:
-    """Raises: ValueError, which says what was expected."""
+    """Convert an array of numbers, or its Base64, to a vector of the type `source`.
+
+    Raises: ValueError, which says what was expected.
+    """
     type = SINGLE if source == TEXT else source
     code, numbers = _NUMBERS[type]
     try:
