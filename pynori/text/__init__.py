@@ -1,1 +1,1 @@
-"""Text cut into terms: tokenizers, filters, and the analyzers made of them."""
+"""Text analysis for full-text search: tokenizers, token filters, and the analyzers that combine them."""

@@ -1,8 +1,10 @@
-"""Analyzers turn a string into search terms, with a tokenizer and filters. Some are built in; users can add more.
+"""Analyzers turn a string into search terms, with a tokenizer and filters. Some are built in, and users can add more.
 
-Clients write names short (`StandardAnalyzer`), in full (`Lucene.Net.Analysis.Standard.StandardAnalyzer`) or with an
-assembly behind them, in any case. When the engine has the same steps, the analyzer says so (`native`). Such a field can
-be fed without the interpreter, and has the same terms. docs/analyzers.md describes definitions.
+Clients may name an analyzer briefly (`StandardAnalyzer`), in full (`Lucene.Net.Analysis.Standard.StandardAnalyzer`), or
+with an assembly after it. Names are case-insensitive.
+
+An analyzer is *native* if the engine implements the same steps. A field with such an analyzer is indexed without
+running Python code, and gets the same terms. docs/analyzers.md describes how users define analyzers.
 """
 
 from __future__ import annotations
@@ -47,7 +49,7 @@ class Analyzer:
         return [(token.text, token.position) for token in self._steps(text)]
 
     def for_index(self) -> TextAnalyzer | Callable[[str], list[tuple[str, int]]]:
-        """What cuts the texts of a field for an index: an analyzer of the engine, else a function."""
+        """Return what an index uses to tokenize a field: the engine's analyzer if there is one, or else a function."""
         return self.terms if self.native is None else NativeAnalyzer(self.native)
 
     def part(self, text: str) -> str:
@@ -76,9 +78,9 @@ def is_called(known: str, name: str) -> bool:
 
 
 def find_analyzer(name: str, field_name: str, own: Mapping[str, Analyzer] | None = None) -> Analyzer:
-    """The analyzer that a field names. Raises CompilationError when there is none.
+    """Return the analyzer that a field names, or raise CompilationError if there is none.
 
-    own: the registered analyzers by name. They win over the shipped ones.
+    own: the analyzers that users have registered, by name. They take precedence over the built-in ones.
     """
     for known, analyzer in (own or {}).items():
         if is_called(known, name):
@@ -109,7 +111,7 @@ def language_filters(language: str) -> tuple[Filter, ...]:
 
 
 def _native(name: str, tokenizer: Tokenizer, number: int) -> Analyzer:
-    """An analyzer of the engine. Its filters are named here for `part`."""
+    """Create an analyzer that the engine runs with the flags `number`. Its filters are listed too, for `part`."""
     steps = [filters.LOWER] if number & engine.LOWER else []
     steps += [filters.stop(ENGLISH)] if number & engine.STOP else []
     return Analyzer(name, tokenizer, tuple(steps), number)

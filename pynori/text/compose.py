@@ -1,7 +1,8 @@
-"""Makes analyzers from definitions: JSON, or a C# class that only puts shipped parts together.
+"""Builds an analyzer from a user's definition, which is JSON or a C# class that only combines built-in parts.
 
-docs/analyzers.md describes definitions. A definition is read when it is registered, and must name parts that exist. No
-foreign code runs: of a C# class, only `class Name : Base` and the expressions with `new` are read.
+docs/analyzers.md describes definitions. One is parsed when it is registered, and may name only tokenizers and filters
+that exist. No C# code is ever run. Regular expressions find the class's base and the `new ...(...)` expressions in its
+TokenStream method, and everything else is ignored.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from pynori.text.analyzers import Analyzer, shipped, short_name
 from pynori.text.filters import ENGLISH, STOP_WORDS, Filter
 from pynori.text.tokenizers import TOKENIZERS, Tokenizer
 
-ANALYZERS_KEPT: Final = 256  # that are not read anew when they are asked for again
+ANALYZERS_KEPT: Final = 256  # How many parsed definitions are cached.
 
 
 @functools.lru_cache(maxsize=ANALYZERS_KEPT)
@@ -164,7 +165,7 @@ def short_of(name: str) -> str:
 
 
 def _parts(body: str) -> list[Filter | Tokenizer | None]:
-    """The parts that one method makes, innermost first. None stands for what the base class makes."""
+    """Return the tokenizers and filters that a method creates, innermost first. None stands for `base.TokenStream`."""
     parts: list[Filter | Tokenizer | None] = []
     for statement in _until_method_ends(body).split(";"):
         nested: list[Filter | Tokenizer | None] = []

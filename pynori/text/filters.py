@@ -1,7 +1,7 @@
 """Token filters, such as stop words and stemming: the steps of an analyzer that follow its tokenizer.
 
-A filter that changes characters only says so (`by_character`). It also works on parts of words, as in a pattern with
-wildcards. Stop words and stems are about whole words, and do not apply there.
+A filter that only changes characters, such as lower-casing, also has a function `by_character`. That is applied to
+parts of words, for example in a pattern with wildcards. Stop words and stemming concern whole words, so they are not.
 """
 
 from __future__ import annotations

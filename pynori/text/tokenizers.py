@@ -1,8 +1,10 @@
-"""Tokenizers: the first step of an analyzer. A text becomes tokens, each with its position and its place in the text.
+"""Tokenizers, the first step of an analyzer. They split a text into tokens, each with its position and its offsets.
 
-The standard, letter and whitespace tokenizers are the engine's (`pynori_core.text`), so that natively fed indexes hold
-the same terms. Positions count from 0. A token that a filter drops leaves no gap, so a phrase matches with and without
-stop words. When a filter makes several tokens of one, all of them have its position.
+The standard, letter and whitespace tokenizers are the engine's (`pynori_core.text`), so an index gets the same terms
+whether Python or the engine analyzes its fields.
+
+Positions count from 0. A token that a filter drops leaves no gap, so a phrase matches with and without stop words. When
+a filter turns one token into several, all of them keep its position.
 """
 
 from __future__ import annotations
