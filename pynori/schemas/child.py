@@ -1,7 +1,10 @@
 """Validates documents in a child process, because the validator holds the GIL and cannot be interrupted.
 
-A request is a schema and some documents, and the response has the violations of each. Both are MessagePack after
-their size. The child ends itself by SIGALRM when a request takes too long or none comes, so the parent needs no timer.
+`SchemaChild` is the parent's side. Run as a program, this file is the child. A request is a schema and some documents,
+and the response has the violations of each document. They travel over pipes as frames that begin with their size. The
+documents are JSON, and everything else is MessagePack.
+
+The child ends itself by SIGALRM when a request takes too long or none arrives, so the parent needs no timer.
 """
 
 from __future__ import annotations

@@ -1,11 +1,14 @@
-"""Bounds the time that the library needs for a schema, so that only bounded work runs in the server's process.
+"""Estimates an upper bound for the time that jsonschema-rs needs to apply a schema to a document.
 
-A keyword has a finite cost only if this module knows that its time is linear in the size of the value, with a factor
-that follows from the schema. Every other keyword, and every recursive reference, makes the cost infinite. The factors
-are rounded measurements of the slowest values that were found for each keyword.
+The library holds the GIL and cannot be interrupted, so only work with a small bound may run in the server's process.
+Everything else goes to a child process.
 
-The library compares numbers exactly. That is linear only for numbers of a moderate size, and in `uniqueItems` only for
-those that a double tells apart. So the bound for a document also depends on its numbers.
+A keyword has a finite cost only if its time is known to be linear in the size of the value, with a factor that follows
+from the schema. Any other keyword, and any recursive reference, makes the cost infinite. The factors are rounded
+measurements of the slowest values that were found for each keyword. Times are in microseconds (`us`).
+
+The library compares numbers exactly. That is linear only for numbers of moderate size, and in `uniqueItems` only for
+numbers that differ as doubles. So the bound for a document also depends on the numbers in it.
 """
 
 from __future__ import annotations
@@ -216,7 +219,7 @@ def _pattern_compilation_us(pattern: str) -> float:
 
 
 def _count_states(pattern: str) -> float:
-    """Return at least the length of a pattern whose counted repetitions are written out."""
+    """Return an upper bound for the states of a pattern's automaton: its length with counted repetitions expanded."""
     length = float(len(pattern))
     factor = 1.0
     for repetition in _REPETITION.finditer(pattern):

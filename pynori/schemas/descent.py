@@ -1,8 +1,11 @@
 """Finds where a document violates a schema that has references or alternatives, in bounded time and memory.
 
-The library remembers its verdicts, but builds errors again for each way that leads to a value. With a recursive
-`anyOf`, their number is exponential in the depth of the document. So this module walks down the schema and the
-document itself, and asks the library only whether a value fits a subschema, and for the errors of plain assertions.
+jsonschema-rs decides quickly whether such a document is valid. But it builds errors again for each path through the
+schema that leads to a value, and with a recursive `anyOf` their number is exponential in the depth of the document.
+
+So this module descends through the schema and the document itself, and visits each pair of a subschema and a value
+once. It asks the library only whether a value fits a subschema, and for the errors of plain *assertions*, which are the
+keywords that apply no other schema. A *rule* is the path to a subschema or a keyword.
 """
 
 from __future__ import annotations
@@ -15,7 +18,7 @@ from urllib.parse import quote, unquote
 
 import msgspec
 
-Steps = tuple[str | int, ...]  # lead into a document, or into a schema
+Steps = tuple[str | int, ...]  # A path into a document or a schema.
 
 # The work for one document is counted in bytes that the library reads.
 _WORK_BYTES = 4 * 1024 * 1024

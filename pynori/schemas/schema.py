@@ -1,4 +1,8 @@
-"""Compiles a JSON Schema, and says where a document violates it."""
+"""Compiles a JSON Schema with jsonschema-rs, and reports where a document violates it.
+
+A `Schema` also knows how long it may take (see cost.py). Callers check `duration_us` first, and use a child process
+(child.py) for anything slow.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +87,9 @@ class Schema:
         pattern_options: Any = jsonschema_rs.RegexOptions()
         try:
             return _Compiled(_compile(self.text, pattern_options), pattern_options, backtracks=False)
-        except InvalidArgument:  # that engine takes linear time, and has no lookaround and no backreferences
+        # The default regex engine takes linear time, but has no lookaround and no backreferences. Try the one that
+        # backtracks.
+        except InvalidArgument:
             pattern_options = jsonschema_rs.FancyRegexOptions(backtrack_limit=_BACKTRACK_STEPS_MAX)
             return _Compiled(_compile(self.text, pattern_options), pattern_options, backtracks=True)
 
