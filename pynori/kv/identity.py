@@ -1,7 +1,10 @@
-"""The cluster that a client belongs to.
+"""Keeps a client from accidentally talking to another cluster than the one that it first connected to.
 
-A client stays with the first cluster whose id it sees. Each call names that id, and nodes of other clusters refuse it.
-A cluster has no id until its first write. Until then, calls go only to the nodes that have sent the view or are in it.
+A client stays with the first cluster whose id it sees. Each call carries that id, and nodes of other clusters refuse
+it.
+
+A cluster has no id until its first write. Until then, the client calls only the nodes that have sent it a *view*, which
+is the cluster's list of its nodes and shards, or that were listed in one.
 """
 
 from __future__ import annotations

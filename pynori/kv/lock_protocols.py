@@ -1,7 +1,8 @@
-"""The two ways in which a client takes a lock. In both, the lock is a key with a TTL, so they exclude each other.
+"""The two protocols by which a client takes a lock.
 
 `QueuedLock` waits in the shard's queue. `PolledLock` is for clusters with a node of version 0.2.0, which has no queues.
-An object serves for one acquisition.
+In both, the lock is a key with a TTL, so holders that use different protocols still exclude each other. An object of
+either class serves for a single acquisition.
 """
 
 from __future__ import annotations
@@ -31,6 +32,8 @@ _PAUSE_S = 0.1  # before a waiter whose call has broken asks again
 
 
 class Claim(NamedTuple):
+    """The lock that a client asks for: its key, the value to store there, and its TTL."""
+
     namespace: str
     key: bytes
     value: bytes
@@ -43,14 +46,19 @@ class Grant(NamedTuple):
 
 
 class QueuedLock:
-    """A waiter asks again after each third of the TTL. That keeps its place, or renews the lock if it has got it."""
+    """Waits for a lock in the queue of its shard.
+
+    A waiter repeats its request after each third of the TTL. That keeps its place in the queue, or renews the lock if
+    it has been granted meanwhile.
+    """
 
     def __init__(self, router: Router, claim: Claim) -> None:
         self._router = router
         self._claim = claim
         self._routing_key = claim.namespace.encode("ascii") or claim.key
         self._holder = SystemRand().below(2**63 - 1) + 1
-        self._has_slot = False  # among the calls that the client keeps open for waiters
+        # Whether it holds one of `Router.lock_slots`, which limit the calls that waiters keep open.
+        self._has_slot = False
 
     async def take(self, deadline: float | None) -> Grant | None:
         """Wait for the lock until the deadline. Raise UpgradeRequired if the cluster has no queues."""
@@ -130,7 +138,7 @@ class QueuedLock:
 
 
 class PolledLock:
-    """Takes the key by a put that needs it to be absent. Each release wakes all waiters, and any of them may win."""
+    """Takes a lock with a put that requires the key to be absent. A release wakes all waiters, and any may win."""
 
     def __init__(self, router: Router, claim: Claim) -> None:
         self._router = router

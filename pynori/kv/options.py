@@ -1,4 +1,4 @@
-"""From the arguments of `connect` to addresses and TLS."""
+"""Validates the arguments of `connect` and `aconnect`, and creates the client's router from them."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class TlsKeywords(TypedDict, total=False):
 def new_router(
     addresses: str | Sequence[str], timeout: float, identity: ClusterIdentity, /, **keywords: Unpack[TlsKeywords]
 ) -> Router:
-    """Raises: InvalidArgument, CannotStart."""
+    """Create a router for the given seed addresses. Raises: InvalidArgument, CannotStart."""
     if unknown := keywords.keys() - TlsKeywords.__annotations__.keys():
         raise TypeError(f"connect() got an unexpected keyword argument '{min(unknown)}'")
     timeout_s, most_s = as_seconds(timeout, "timeout"), limits.RPC_CLIENT_TIMEOUT_MS_MAX / 1_000

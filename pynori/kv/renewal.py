@@ -1,7 +1,7 @@
-"""Keeps a lock or a lease alive in the background.
+"""Keeps a lock or a lease alive by renewing it in the background, RENEWALS_PER_TTL times in each TTL.
 
-The client counts its time from before it has sent a renewal, and the shard from when it applies that renewal. So the
-client knows of a loss no later than anybody else, unless it is suspended.
+The client counts the TTL from just before it sends a renewal, while the shard counts it from when it applies that
+renewal, which is later. So the client considers the lock lost no later than anyone else, unless it is suspended.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
-"""The attempts of one operation: which failures are worth another, how long each may take, and the final error.
+"""The client's retry policy: which failures are retried, how long each attempt may take, and which error is raised.
 
-Every write has an idempotency key that all its attempts share, so a repetition is never applied twice.
+All attempts of a write share one idempotency key, so it is never applied twice. If an attempt may have been applied and
+none succeeds, the caller gets OutcomeNotKnown.
 """
 
 from __future__ import annotations
@@ -46,7 +47,7 @@ def as_error(error: RpcError) -> errors.PynoriError:
 
 
 def is_passing(error: RpcError) -> bool:
-    """Whether another node, or a later attempt, may succeed."""
+    """Return whether a failure is transient, so that another node or a later attempt may succeed."""
     return (
         error.status in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, Status.CANCELLED)
         or error.code in (errors.Overloaded.code, errors.UnknownOutcome.code)
@@ -54,7 +55,7 @@ def is_passing(error: RpcError) -> bool:
 
 
 class Attempts:
-    """`timeout_s` is that of the next attempt."""
+    """Tracks the attempts of one operation within its total timeout. The property `timeout_s` limits the next one."""
 
     __slots__ = ("_attempt_s", "_backoff", "_deadline", "_failures", "_may_be_applied", "_total_s", "is_write")
 
@@ -80,9 +81,12 @@ class Attempts:
         return {node for node, error in self._failures.items() if error.code == code}
 
     async def failed(self, node: str, error: RpcError) -> None:
-        """Return when it is time for the next attempt. Raises: the error of the operation, if there is none."""
+        """Record a failed attempt, and wait until the next is due. Raise the operation's error if it is not to be
+        retried.
+        """
         if not is_passing(error):
-            # A condition is decided in the log, where an earlier attempt would have been recognized.
+            # A failed condition is a definite outcome. It is decided in the Raft log, where an earlier attempt would
+            # have been recognized by its idempotency key.
             if self._may_be_applied and error.status != Status.FAILED_PRECONDITION:
                 raise errors.OutcomeNotKnown(f"the write may have been applied; its repetition failed: {error}")
             raise as_error(error) from None

@@ -1,9 +1,11 @@
-"""Which node gets a call: the leader of the key's shard by the watched view of the cluster, or else any that responds.
+"""Chooses the node for each call of the key-value client, and retries failed calls on other nodes.
 
-Every node serves every key, so the view only saves a hop. A call never waits for a connection while another node has
-one, and a client works as well when it can reach only the addresses that it was given.
+The router watches the cluster's *view*: its list of nodes, and the leader of each shard. A call goes to the leader of
+its key's shard if possible, and otherwise to any node that responds. Every node serves every key, so the view only
+saves a hop. A call never waits for a connection while another node has one. The client also works if it can reach only
+the *seeds*, which are the addresses that it was given.
 
-Which nodes belong to the client's cluster is decided in `identity.py`.
+`identity.py` decides which nodes belong to the client's cluster.
 """
 
 from __future__ import annotations
@@ -41,13 +43,16 @@ class Node:
     def __init__(self, address: Address, tls: ClientTls | None) -> None:
         self.channel = Channel(address, tls)
         self.name = address.host_and_port
-        self.is_doubtful = False  # by the view
+        self.is_doubtful = False  # The view lists it as suspect or failed.
         self.avoided_until = 0.0  # after a failure, by the loop's clock
         self.retry_at = 0.0  # of the next connection in the background
 
 
 class Router:
-    """Belongs to the event loop on which it is first used. Raises: CannotStart without libnghttp2."""
+    """The connections of one client. It belongs to the event loop on which it is first used.
+
+    Raises: CannotStart if libnghttp2 is missing.
+    """
 
     def __init__(
         self, seeds: Sequence[Address], tls: ClientTls | None, timeout_s: float, identity: ClusterIdentity
@@ -75,7 +80,9 @@ class Router:
         return self._identity.view
 
     async def start(self) -> None:
-        """Get the view. Raises: NodesNotReachable, Forbidden."""
+        """Fetch the first view and start watching for later ones, unless that is done. Raises: NodesNotReachable,
+        Forbidden.
+        """
         if self._follower is not None:
             return
         stream = await self._open_views()
@@ -129,7 +136,10 @@ class Router:
     async def call(
         self, method: Method[Request, Response], request: Request, key: bytes | None, attempts: Attempts
     ) -> Response:
-        """A call that may be repeated. Raises: PynoriError."""
+        """Make a call that is safe to repeat, retrying as `attempts` allows. Raises: PynoriError.
+
+        `key` chooses the shard whose leader is preferred. With None, any node will do.
+        """
         if self._follower is None:
             await self.start()
         while True:
@@ -188,7 +198,9 @@ class Router:
         await attempts.failed(node.name, error)
 
     def avoid(self, address: Address) -> None:
-        """Prefer other nodes for a while, also for the view: a node that is cut off still takes itself for a leader."""
+        """Prefer other nodes for a while, also as the source of views, since a node that is cut off still claims to
+        lead.
+        """
         if (node := self._nodes.get(address)) is not None:
             node.avoided_until = asyncio.get_running_loop().time() + limits.RPC_CLIENT_AVOID_MS / 1_000
         if self._views is not None and self._views.address == address and len(self._nodes) > 1:
@@ -246,7 +258,7 @@ class Router:
                 await self._failed(node, error, attempts)
 
     def _adopt(self, view: ClusterView, sender: Address) -> None:
-        """Raises: RpcError, if the view is of another cluster."""
+        """Route by a new view from now on. Raises: RpcError, if the view is of another cluster."""
         if self._identity.is_foreign(view, sender):
             message = f"{sender.host_and_port} does not belong to the cluster that this client has used"
             raise RpcError(Status.UNAVAILABLE, message, OTHER_CLUSTER)

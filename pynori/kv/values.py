@@ -1,4 +1,4 @@
-"""What the client returns, and the checks of what it is given."""
+"""The value types that the key-value client returns, and the validation and conversion of its arguments."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ def as_bytes(data: Data, name: str) -> bytes:
 
 
 def as_seconds(duration: Duration, name: str) -> float:
-    """Raises: InvalidArgument."""
+    """Convert a positive duration to seconds. `name` is the argument's name for the error. Raises: InvalidArgument."""
     seconds = duration.total_seconds() if isinstance(duration, timedelta) else duration
     if isinstance(seconds, bool) or not isinstance(seconds, int | float) or not 0 < seconds * 1_000 < _UINT64_END:
         raise InvalidArgument(f"{name} must be a positive number of seconds or a timedelta, got {duration!r:.60}")
@@ -91,7 +91,7 @@ def ttl_ms(ttl: Duration | None) -> int:
 
 
 def version_message(version: Version | None, name: str) -> messages.Version | None:
-    """Raises: InvalidArgument."""
+    """Convert a caller's Version to its gRPC message. Raises: InvalidArgument."""
     if version is None:
         return None
     if not isinstance(version, Version) or not all(0 <= each < _UINT64_END for each in (version.term, version.index)):
