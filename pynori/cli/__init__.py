@@ -1,1 +1,1 @@
-"""The command line: one file per verb, loaded when the verb is used."""
+"""The `pynori` command. Each subcommand has a module of its own, which `main.py` imports only when it is used."""

@@ -1,4 +1,8 @@
-"""What `pynori backup` and `pynori restore` share: a server's database, its place for backups, its operations."""
+"""Helpers that `pynori backup` and `pynori restore` share.
+
+They interpret the arguments that name a database and a *place* for backups, which is a folder or an S3 bucket, and wait
+for an operation that runs on a server.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +26,7 @@ KEY_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 
 def served_at(place: str) -> tuple[str, str] | None:
-    """The server and the name in the address of a database; None: the place is a folder."""
+    """Split the URL of a database into the server's URL and the database's name. Return None for a folder's path."""
     if re.match(r"[^/]+:[0-9]+/", place):
         raise click.UsageError(f"a URL must have a scheme. Use {with_scheme(place)}, or ./{place} for a folder.")
     if "://" not in place:
@@ -37,13 +41,13 @@ def served_at(place: str) -> tuple[str, str] | None:
 
 
 def place_of(backups: str) -> str | dict[str, Any]:
-    """For another process: the whole path of a folder, or the settings of a bucket."""
+    """Return a place for backups in a form that another process can use: a folder's full path, or S3 settings."""
     found = destination_at(backups)
     return str(found) if isinstance(found, Folder) else settings_at(backups, os.environ)
 
 
 def result_of(client: HttpClient, started: dict[str, Any], state_path: str, kill_path: str) -> dict[str, Any]:
-    """Wait for an operation. Its failure ends the program, and Ctrl-C ends the operation."""
+    """Wait for a server's operation, and return its result. Exit if it fails, and cancel it on Ctrl-C."""
     id = started["OperationId"]
     try:
         while (state := client.get_json(with_query(state_path, id=id)))["Status"] == "InProgress":

@@ -47,7 +47,7 @@ class WithSubcommands(click.Command):
 
 
 def duration(text: str) -> str:
-    """The wire's form of `90min` or `14d`."""
+    """Convert a duration such as `90min` or `14d` to the TimeSpan string that the server expects."""
     found = re.fullmatch(r"([0-9]{1,8}) ?([a-z]+)", text.strip().lower())
     if found is None or found[2] not in UNITS_MS:
         raise click.BadParameter(f"a duration must be an integer with a unit ({', '.join(UNITS_MS)}), got {text!r}")
@@ -208,7 +208,10 @@ def unschedule(url: str, database: str, name: str | None, dry_run: bool) -> None
 
 
 def _located(url: str, database: str, one: bool = False) -> tuple[str, str]:
-    """The server and the name, also when the database is given by its address."""
+    """Return the URL of the node to ask, and the database's name. `database` may itself be a URL.
+
+    If `one` is true, refuse the argument that stands for all databases.
+    """
     url, database = served_at(database) or (url, database)
     if not database or (one and database == ALL):
         raise click.UsageError(f"DATABASE must be the name of one database, got {database!r}")
@@ -234,7 +237,7 @@ def _task(client: HttpClient, database: str, name: str | None) -> dict[str, Any]
 
 
 def _change(url: str, database: str, name: str | None, method: str, **query: str) -> str:
-    """Switch a task, by POST, or DELETE it. Returns its name."""
+    """Enable or disable a backup task (`method` is POST), or remove it (DELETE). Return the task's name."""
     url, database = _located(url, database)
     with server_at(url) as client:
         task = _task(client, database, name)

@@ -1,4 +1,4 @@
-"""What destructive subcommands share: `--dry-run`, a question at the terminal, and naming what is lost."""
+"""Safeguards that destructive subcommands share: `--dry-run`, a confirmation prompt, and a report of what is lost."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def is_at_terminal() -> bool:
 
 
 def confirm(warning: str, word: str) -> None:
-    """Have the person at the terminal type a word, or end the program."""
+    """Show a warning and ask the user to type `word`. Exit if they type anything else."""
     say(f"{with_names(warning)}\nTo go on, type {word}:")
     if sys.stdin.readline().strip() != word:
         end(exit_codes.FAILED, "nothing was changed")

@@ -49,7 +49,10 @@ def command(directory: Path) -> None:
 
 
 def check_of_index(environment: Path) -> list[str]:
-    """The problems of an index that the check of its trees does not see. Other environments have none."""
+    """Return the problems in an index's entries and vectors, which the check of its trees cannot see.
+
+    The list is empty for an environment that is not an index.
+    """
     from pynori_core.index import IndexStore
     from pynori_core.storage import Env
     from pynori_core.tools import check_index, is_index
@@ -66,7 +69,7 @@ def check_of_index(environment: Path) -> list[str]:
 
 
 def check_of_database(environment: Path) -> list[str]:
-    """The same of a database: its tables first, then what holds across the rows that documents carry."""
+    """Return the problems in a database's tables or, if those are sound, in the extensions of its documents."""
     from pynori_core.documents import DocumentStore
     from pynori_core.storage import Env
     from pynori_core.tools import check_documents, tables_format

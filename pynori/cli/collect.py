@@ -79,7 +79,10 @@ def _local_files(folder: Path) -> dict[str, bytes]:
 
 
 def _holder(folder: Path) -> int | None:
-    """The process that the lock file names, if it has that file open: its id may have gone to another one."""
+    """Return the id of the process that has locked a folder, or None.
+
+    The id in the lock file counts only if that process has the file open, since the id may have been reused.
+    """
     with contextlib.suppress(OSError, ValueError):
         lock = (folder / "lock").resolve()
         process_id = int(lock.read_text().removeprefix("process "))

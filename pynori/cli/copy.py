@@ -114,7 +114,10 @@ def _copy_items(source: Backend, target: Backend) -> None:
 
 
 def _copy_indexes(source: Backend, target: Backend) -> tuple[int, list[str]]:
-    """How many definitions were copied, and why others were not. Queries make the automatic indexes anew."""
+    """Copy the index definitions. Return how many were copied, and a message for each that was refused.
+
+    Automatic indexes are left out, since queries create them again.
+    """
     # An index that is being replaced comes with its new definition.
     named = sorted(source.indexes(), key=lambda each: each["Name"].startswith(REPLACEMENT_PREFIX))
     wanted = {each["Name"].removeprefix(REPLACEMENT_PREFIX): each for each in named if "Auto" not in each["Type"]}

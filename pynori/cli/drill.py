@@ -118,7 +118,7 @@ def _report(drill: Drill, outcome: Outcome) -> None:
 
 
 def _record(drill: Drill, outcome: Outcome) -> None:
-    """For `pynori checklist`."""
+    """Save the drill's outcome in the user's state folder, where `pynori checklist` looks for it."""
     record = {
         "v": 1, "finished": SystemClock().now(), "passed": not outcome.problems, "seed": drill.seed,
         "faults": sorted(outcome.faults), "workloads": drill.workloads, "version": pynori.__version__,

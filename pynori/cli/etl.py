@@ -181,7 +181,10 @@ def test(
 
 
 def _reading(remote: Remote, transforms: list[dict[str, Any]], id: str) -> list[dict[str, Any]]:
-    """The scripts that read a document. If none does, the server says so of the first."""
+    """Return the scripts that read a document's collection.
+
+    If none does, return the first script, so that the server reports why it does not apply.
+    """
     if len(transforms) == 1:
         return transforms
     metadata = remote.call("GET", "/docs", id=id, metadataOnly="true")["Results"][0]["@metadata"]
@@ -236,7 +239,10 @@ def list_all(database: str, as_json: bool) -> None:
 
 
 def _from_its_node(remote: Remote, task: Task) -> Task:
-    """Only the responsible node knows whether the target responds."""
+    """Return a task's statistics from its responsible node, since only that knows whether the target responds.
+
+    If that node cannot be reached, return `task` as it is.
+    """
     url = task["ResponsibleNode"]["NodeUrl"]
     if url and any(each["Statistics"]["State"] == "NotOnThisNode" for each in task["Stats"]):
         with (
@@ -355,7 +361,10 @@ def _set_state(database: str, name: str, disables: str) -> None:
 
 
 def _set_script(task: dict[str, Any], source: str, tables: tuple[str, ...] = ()) -> None:
-    """SQL tables that it adds follow the known ones, and are insert-only if those are."""
+    """Replace the script of a task that has exactly one.
+
+    SQL tables that the new script adds are listed after the existing ones, and are insert-only if all of those are.
+    """
     if (count := len(task.get("Transforms") or ())) != 1:
         end(exit_codes.FAILED, f"--script needs a task with one script, but '{task['Name']}' has {count}")
     task["Transforms"][0]["Script"] = source

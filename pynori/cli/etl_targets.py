@@ -25,7 +25,7 @@ _QUEUE = dict.fromkeys(
 
 
 def connection_string(url: str) -> dict[str, Any]:
-    """Without its name. Raises: InvalidArgument."""
+    """Convert a target's URL to a connection string, which still lacks its name. Raises: InvalidArgument."""
     url = url.strip()
     scheme, has_scheme, rest = url.partition("://")
     if is_sql_url(url):
@@ -78,7 +78,10 @@ def connection_string(url: str) -> dict[str, Any]:
 def kind_fields(
     string: Mapping[str, Any], script: str, tables: Sequence[str], is_insert_only: bool, schedule: str | None
 ) -> dict[str, Any]:
-    """Raises: InvalidArgument for an option that does not fit the target."""
+    """Return the fields of a task's definition that depend on the kind of its target.
+
+    Raises: InvalidArgument for an option that does not fit the target.
+    """
     kind = string["Type"]
     for option, is_given, kinds in (
         ("--table", tables, ("Sql", "Olap")), ("--insert-only", is_insert_only, ("Sql",)),
@@ -116,7 +119,10 @@ def parquet_fields(task: Mapping[str, Any], columns: Sequence[str], format_versi
 
 
 def sql_tables(script: str, tables: Sequence[str], is_insert_only: bool) -> list[dict[str, Any]]:
-    """Those of `--table`, after the others that the script loads to. Raises: InvalidArgument."""
+    """Return `SqlTables` for all tables that the script loads to. Raises: InvalidArgument.
+
+    Those that `--table` names come last, in that order.
+    """
     loaded = {name.lower(): name for name in _loaded_by(script)}
     columns = {name: column for name, _, column in (each.partition(":") for each in tables)}
     for name in columns:

@@ -1,4 +1,4 @@
-"""THE table of exit codes. A code never gets another meaning."""
+"""The exit codes of all subcommands. Scripts rely on them, so a code never changes its meaning."""
 
 DONE = 0
 FAILED = 1

@@ -116,7 +116,7 @@ def _write_dump(
 def _write_lines(
     file: BinaryIO, database: str | None, url: str, collection: str | None, documents_only: bool, given: dict[str, Any]
 ) -> str:
-    """Returns what to say when the file is whole."""
+    """Export a database as JSON lines, and return the summary to print once the file is complete."""
     carried = 0
 
     def counted(line: bytes) -> bytes:
@@ -148,7 +148,10 @@ def _carries(statistics: dict[str, object]) -> bool:
 
 
 def _everything(client: HttpClient, database: str, collection: str | None) -> Iterator[bytes]:
-    """RavenDB lacks the route."""
+    """Yield the lines of a server's full export, which includes extensions.
+
+    RavenDB lacks that route, so for such a server only the documents are exported.
+    """
     begun = bytearray()
     try:
         pieces = client.stream("GET", database_path(database, "/export", {"collection": collection or ""}))

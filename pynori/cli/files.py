@@ -1,6 +1,7 @@
-"""Files that verbs read and write: the argument DIRECTORY, the environments in it, and files that are whole or absent.
+"""Helpers for subcommands that work on files directly.
 
-An environment is a folder that the engine opens: a database, one of its indexes, or the cluster's state.
+They provide the argument DIRECTORY, find the environments in it, and write output files atomically. An *environment* is
+a folder that the storage engine opens: a database, one of its indexes, or the cluster's state.
 """
 
 from __future__ import annotations

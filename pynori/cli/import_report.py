@@ -1,4 +1,4 @@
-"""What `pynori import` tells: how it reads the file, how far it is, and which rows it has rejected."""
+"""The output of `pynori import`: how it interprets the file, its progress, and the rows that it has rejected."""
 
 from __future__ import annotations
 
@@ -51,7 +51,10 @@ class Report:
 
     @contextmanager
     def watching(self, reader: Reader, rejected_path: Path) -> Iterator[None]:
-        """Around the run. If it ends at damage, say what it has done up to there."""
+        """Show progress during the block.
+
+        If the file turns out to be damaged, summarize what was imported until then.
+        """
         self._reader = reader
         self._rejected_path = rejected_path
         self._rejected: BinaryIO | None = None

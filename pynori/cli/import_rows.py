@@ -57,7 +57,7 @@ def _import_options(function: Callable[..., None]) -> Callable[..., None]:
 
 
 class _FileOrUrl(click.Path):
-    """A URL stays a string."""
+    """An argument that is a file's path or a URL. A URL is passed on as a string, without the checks for a path."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         is_url = isinstance(value, str) and re.match(r"[\w+:]+://", value) and not os.path.exists(value)
@@ -268,7 +268,11 @@ class ImportRun:
         sys.exit(exit_codes.PARTLY_DONE if is_partial or self._may_lack_digits else exit_codes.DONE)
 
     def _place(self, reader: Reader) -> Place:
-        """Beside the file. For a pipe, and for a file beside which nothing can be written, in the user's own folder."""
+        """Decide where the import keeps its progress, so that it can be resumed.
+
+        That is beside the file if possible. For a SQL source, a pipe, or a folder that is not writable, it is in the
+        user's state folder.
+        """
         file = self._file
         if isinstance(reader, SqlReader):
             return Place(_state_folder() / f"sql-{digest(self._database.lower(), reader.kind, reader.statement)}")
@@ -332,7 +336,10 @@ class RemoteTarget:
             self._archive(archived)
 
     def _archive(self, ids: list[str]) -> None:
-        """A bulk insert keeps the mark of an archived document, but not its flag."""
+        """Archive these documents on the server.
+
+        A bulk insert keeps their mark, but does not set their archived flag.
+        """
         try:
             refused = self.store_extensions(msgspec.json.encode(ArchivedLine(id)) + b"\n" for id in ids)
         except RequestFailed as error:

@@ -1,4 +1,4 @@
-"""The options by which a subcommand gets the keys of encrypted folders: as files, which `ps` does not show."""
+"""The options that give a subcommand the keys of encrypted folders. They name files, so that `ps` shows no key."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ Command = TypeVar("Command", bound=Callable[..., Any])
 
 
 def key_option(flag: str, sentence: str, *, required: bool = False) -> Callable[[Command], Command]:
-    """An option that the subcommand does not see; `given_key` does. The file is read once, for it may be a pipe."""
+    """Return an option that names a key file. The subcommand gets its key from `given_key`, not as a parameter.
+
+    The file is read only once, because it may be a pipe.
+    """
 
     def keep(context: click.Context, option: click.Parameter, path: str | None) -> None:
         try:

@@ -263,7 +263,7 @@ def _client(address: str, timeout: float) -> Iterator[Client]:
 
 
 def _bytes(argument: str, is_base64: bool) -> bytes:
-    """The bytes that the shell has passed."""
+    """Return an argument as the bytes that the shell has passed, or decode it from Base64."""
     try:
         return b64decode(argument, validate=True) if is_base64 else os.fsencode(argument)
     except ValueError:

@@ -189,7 +189,7 @@ def unschedule(url: str, name: str, dry_run: bool) -> None:
 
 
 def _settings(place: str, key_file: Path | None) -> dict[str, Any]:
-    """A place and a key, as the definition of a backup has them."""
+    """Return the destination and the encryption key in the form of a backup's definition."""
     with ending_on_errors():
         key, found = key_in(key_file), place_of(place) if place else None
     where = {"LocalSettings": {"FolderPath": found}} if isinstance(found, str) else {"S3Settings": found}

@@ -1,4 +1,4 @@
-"""The database that a verb names by a folder or an address. Its errors end the program."""
+"""Opens the database that a subcommand names by a folder or a URL, and turns its errors into exit codes."""
 
 from __future__ import annotations
 

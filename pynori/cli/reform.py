@@ -141,7 +141,10 @@ def _responds(url: str, topology_id: str) -> bool:
 
 
 async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reformation, writes: bool) -> list[int]:
-    """Returns the shards of which no replica is left."""
+    """Make this node the only voter of each key-value shard, using the newest replica among the given folders.
+
+    Nothing is changed unless `writes` is true. Return the shards of which no replica is left.
+    """
     from pynori.keyvalue.disk import LsmDisk
     from pynori.keyvalue.reforming import copy_replica, make_only_voter, reach_of
     from pynori.server.keyvalue.files import folder_of

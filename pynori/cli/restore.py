@@ -111,7 +111,7 @@ def moment_of(text: str, now: datetime) -> datetime:
 
 
 def _points(backups: str, url: str | None) -> list[RestorePoint]:
-    """Newest first."""
+    """List the restore points in a place for backups, newest first. If it names one file, return only that point."""
     if is_part(backups):
         raise only_one_shard(backups)
     if file := backup_file(backups):

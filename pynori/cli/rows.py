@@ -1,4 +1,7 @@
-"""Rows of files for programs that call them from here, and the elements of an answer. `pynori.importer` reads them."""
+"""Simple functions that read the rows of a file, and the elements of a JSON array in a streamed response.
+
+They are thin wrappers around `pynori.importer`, which does the parsing.
+"""
 
 from __future__ import annotations
 
@@ -39,10 +42,10 @@ def detect_form(path: Path) -> str:
 
 
 def array_elements(more: Callable[[], bytes]) -> Iterator[tuple[int, str]]:
-    """(line, text) of each element of the first JSON array, and of arrays right behind it.
+    """Yield the line number and the text of each element of the first JSON array, and of arrays directly after it.
 
-    more: returns the next bytes, and b"" at the end. The text before the array is skipped, so `{"Results":[...` works
-    too. Raises: BrokenFile.
+    `more` returns the next bytes, and b"" at the end. Text before the array is skipped, so `{"Results":[...` works too.
+    Raises: BrokenFile.
     """
     scanner = Scanner(_utf8_text(more))
     while (character := scanner.peek()) != "[":

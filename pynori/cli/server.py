@@ -1,4 +1,4 @@
-"""The server that a verb asks: options for address and certificates, and a client whose errors end the program."""
+"""Connects a subcommand to a server: the options for its URL and certificates, and a client that exits on errors."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ _URL = click.option(
 
 
 def with_tls(verb: Verb) -> Verb:
-    """Give a verb the options for certificates. It does not see them; `tls_keywords` does."""
+    """Add the options for certificates to a subcommand. It reads them with `tls_keywords`, not as parameters."""
 
     def keep(context: click.Context, option: click.Parameter, value: str | None) -> None:
         context.meta.setdefault(_TLS, {})[option.name] = value
@@ -97,7 +97,7 @@ def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS) -> Iterator[HttpCli
 
 
 def node_with(url: str, database: str) -> str:
-    """The given node if it has the database, else the URL of the first member."""
+    """Return `url` if that node holds the database, and otherwise the URL of the database's first member."""
     with server_at(url) as client, suppress(RequestFailed):  # the next request says what is wrong
         nodes = client.get_json(with_query("/topology", name=database))["Nodes"]
         if nodes and all(each["Url"] != client.url for each in nodes):

@@ -1,6 +1,7 @@
-"""How verbs speak and end: data on stdout, talk on stderr, one line and a documented exit code for what is wrong.
+"""The output of all subcommands: data goes to stdout, and messages to stderr.
 
-Only this file writes to a terminal, so no name in a database can send it commands.
+An error ends the program with a message and one of the documented exit codes. Only this module writes to a terminal. It
+escapes control characters, so that a name stored in a database cannot send commands to the terminal.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ AS_JSON = click.option("--json", "as_json", is_flag=True, help="Print one JSON d
 
 
 def print_json(**facts: Any) -> None:
-    """The document that `--json` asks for. `v` is the version of its shape."""
+    """Print the JSON document that `--json` asks for. Its field `v` is the version of its format."""
     import msgspec
 
     show(msgspec.json.encode({"v": 1, **facts}).decode())

@@ -55,7 +55,10 @@ def command(url: str, interval: float, count: int | None, as_json: bool) -> None
 
 
 def _ask_any(urls: list[str], is_first: bool) -> Json:
-    """Ask the first node that responds, and put it first. Only the first view ends the program without one."""
+    """Fetch the figures from the first node that responds, and move its URL to the front of `urls`.
+
+    An unreachable node ends the program only for the first view (`is_first`).
+    """
     for url in list(urls):
         with server_at(url, 3 * limits.MONITOR_RELAY_MS) as client:
             try:
@@ -74,7 +77,7 @@ def _ask(client: HttpClient) -> Json:
 
 
 def view(found: Json, height: int) -> list[str]:
-    """At most so many lines. The databases get those that the nodes and the alerts leave."""
+    """Return the screen as at most `height` lines. The databases get the room that nodes and alerts leave."""
     nodes = [each for each in found["Nodes"] if not each["Error"]]
     if not nodes:
         return ["No node responds."]
