@@ -80,7 +80,7 @@ def test_each_proposal_expires_at_its_own_deadline() -> None:
         applied = asyncio.create_task(proposals.result(first))
         await loop.move_to(1)
         sent = asyncio.create_task(proposals.result(proposals.add(*SUSPEND)))
-        proposals.taken(now=1.0)
+        proposals.taken(now=1.0, applied_index=4)
         await loop.move_to(2)
         held = asyncio.create_task(proposals.result(proposals.add(*SUSPEND)))
         proposals.settle([(first, (5, None))])
