@@ -1,7 +1,15 @@
-"""The work of the cluster's leader for the key-value service: liveness, plans, moves, and the removal of drained nodes.
+"""The work of the cluster's leader for the key-value service.
 
-All that it decides goes into the cluster's state, so the next leader continues where this one has stopped. It begins
-moves at a limited rate, first those of shards that have lost a replica. The shards' own leaders carry them out.
+In each round, the coordinator
+
+- records the state of each node, which goes from alive through suspect and failed to lost;
+- computes a new *plan* of where each shard should be, if the set of eligible nodes has changed;
+- *revives* the shards whose other replicas were removed by force, by founding them again on one node;
+- gives shards that are not where the plan has them a *goal*, which is their set of voters after the next step; and
+- removes a leaving node once it has no shards left.
+
+Every decision goes into the cluster's state, so the next leader continues where this one has stopped. Moves begin at a
+limited rate, first those of shards that have lost a replica. The shards' own leaders carry them out.
 """
 
 from __future__ import annotations
@@ -34,7 +42,7 @@ class Coordinator:
         self._clock = clock
         self._table = ShardTable(state)
         self._failed_since_ms: dict[int, float] = {}  # as this node has seen it
-        self._allowance = 0.0  # of moves to begin
+        self._allowance = 0.0  # How many moves may begin now. It is refilled in each round.
         self._tasks = Tasks()
         self._removal: tuple[int, asyncio.Task[None]] | None = None  # the latest, with the raft id of its node
 
@@ -75,12 +83,12 @@ class Coordinator:
                 log.warn("shards", f"node {self._table.label(id)} counts as lost: other nodes may take its shards")
 
     def _state_of(self, node_id: int, node: Value) -> str:
-        """The next state of a node. It passes through all states on its way down."""
+        """Return the next state of a node. A node that goes down passes through every state, one per round at most."""
         state, known = self._state, str(node["state"])
         sight = state.gossip.sight(node_id)
         liveness = Liveness.FAILED if not node["address"] else Liveness.ALIVE if sight is None else sight.state
         if liveness is Liveness.ALIVE:
-            # After its own start, a node takes all others for alive.
+            # Gossip alone is not enough, since a node that has just started takes all others to be alive.
             return ALIVE if sight is None or state.is_connected(node_id) else known
         if known == ALIVE or (known == SUSPECT and liveness is Liveness.FAILED):
             return SUSPECT if known == ALIVE else FAILED
@@ -111,6 +119,7 @@ class Coordinator:
             log.warn("shards", f"{text}. That node logs those of which it has no replica, and which start empty.")
 
     async def _move(self, term: int) -> None:
+        """Propose the next steps of as many misplaced shards as the rate limit allows."""
         each_round = self._settings.rebalance_shards_per_second * limits.SHARD_LOOK_MS / 1_000
         self._allowance = min(self._allowance + each_round, max(1.0, each_round))
         if moves := choose_moves(self._table, int(self._allowance)):
@@ -138,7 +147,11 @@ class Coordinator:
 
 
 def choose_moves(table: ShardTable, count: int) -> list[tuple[int, int, list[int]]]:
-    """New goals for the steps that wait for a node in vain, and the next steps of at most `count` other shards."""
+    """Return the goals to set, each as (shard, step, voters).
+
+    A shard whose current goal waits for a node that is down gets a different goal. Besides those, at most `count`
+    shards begin their next step.
+    """
     misplaced = table.misplaced()
     holders = {node for shard in misplaced for node in table.started[shard]["holders"]}
     down = frozenset(filter(table.is_down, holders | table.nodes.keys()))

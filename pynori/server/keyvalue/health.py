@@ -1,4 +1,4 @@
-"""The shards in `/health`, and the problems of the key-value service."""
+"""Describes the shards of the key-value service for `/health` and `/admin/shards`, and reports its problems."""
 
 from __future__ import annotations
 
@@ -23,13 +23,17 @@ _SAMPLE_STATUS = {"active": "healthy", "idle": "healthy", "electing": "initializ
 
 
 def status_of(shard: ShardStatus) -> str:
-    """idle: it has not been used since the node started. inactive: it has failed here, or has no quorum."""
+    """Return the status of a replica: "active", "electing", "idle" or "inactive".
+
+    An idle one has not been used since the node started. An inactive one has failed here, or has no quorum.
+    """
     if not shard.has_quorum or shard.failure:
         return "inactive"
     return "idle" if not shard.is_open else "active" if shard.leader else "electing"
 
 
 def shards_health(around: Surroundings, hosting: Hosting | None, first: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of `/health` about shards. `first` stands in for shard 0 if this node has no replica of it."""
     shards: list[dict[str, Any]] = [
         {
             "id": each.shard, "status": status_of(each), "is_leader": each.is_leader, "term": each.term,

@@ -1,7 +1,8 @@
-"""Feeds the host of this node's key-value shards from the cluster's state.
+"""Runs the host of this node's key-value shards, and keeps it informed of the cluster's state.
 
-The host knows nothing of the cluster. This module tells it where each shard belongs, where the other nodes are, which
-of them are alive, and what they all support. `files.py` has the host's folder, and `recovery.py` handles old files.
+The `Host` (in `pynori.keyvalue`) runs the Raft groups of all shards on this node, and knows nothing of the cluster.
+`Hosting` opens it, and tells it where each shard belongs, where the other nodes are, which of them are alive, and which
+features they all support. `files.py` opens the host's folder, and `recovery.py` handles files that may be an old copy.
 """
 
 from __future__ import annotations
@@ -37,7 +38,8 @@ from pynori.server.keyvalue.table import ShardTable
 from pynori.server.keyvalue.upgrade import all_know_histories, is_upgraded
 from pynori.server.keyvalue.views import Views
 
-_CLOCK_WAIT_PROBES = 3  # the probes between nodes carry their clocks
+# How many gossip probes to wait for the clocks to be compared. The probes carry the nodes' times.
+_CLOCK_WAIT_PROBES = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +62,11 @@ class Surroundings:
 
 
 class Hosting:
-    """Open with `open`. It ends with another node id or number of shards, and when a shard is founded again."""
+    """One open host with its files and links. Create it with `open`.
+
+    It becomes *outdated*, and has to be closed and opened again, when the node's id or the number of shards changes, or
+    when a shard is founded again after it has lost its majority.
+    """
 
     def __init__(
         self,
@@ -109,7 +115,7 @@ class Hosting:
 
     @classmethod
     async def open(cls, around: Surroundings) -> Hosting:
-        """Raises: StorageFailed, EngineError, OSError."""
+        """Open the files of the shards, and start the host. Raises StorageFailed, EngineError or OSError."""
         node_id, count = around.state.driver.node_id, around.shard_count
         folder = None if around.directory is None else folder_of(around.directory, node_id, count)
         has_replicas = held_by(around.state.tables["cluster"], node_id) > 0
@@ -154,7 +160,10 @@ class Hosting:
     # ------------------------------------------------------------ from the cluster's state
 
     def changed(self, shards: Collection[int], is_general: bool) -> None:
-        """The table has changed."""
+        """Pass a change of the `ShardTable` on to the host.
+
+        `shards` are those whose entries have changed, and `is_general` says that the nodes or the plan have.
+        """
         if self.is_outdated:
             return
         table = self._around.table
@@ -175,7 +184,7 @@ class Hosting:
             then(Unavailable("this node is reopening its shards") if self.is_outdated else None)
 
     def _read(self, shards: Collection[int]) -> bool:
-        """Returns whether the host has to hear of it."""
+        """Copy the replicas of some shards from the table, and return whether the host's placement has changed."""
         table, has_changed = self._around.table, False
         for shard in shards:
             if shard in table.started and (wanted := table.wanted(shard)) != self._replicas[shard]:
@@ -228,6 +237,7 @@ class Hosting:
         self.host.identify(cluster, all_know_histories(state), table.histories)
 
     def _wall_ms(self) -> int | None:
+        """Return the Unix time in milliseconds: 0 if the clock is in doubt, None if it is not yet compared."""
         doubt = self._around.state.gossip.clock_watch.doubt()
         if doubt == NOT_COMPARED:
             return None

@@ -42,7 +42,7 @@ _HOST_COUNTERS = (
 
 
 def families(around: Surroundings, hosting: Hosting | None) -> Iterator[Metric]:
-    """All names are there from the start."""
+    """Yield the metrics. All of them exist from the start, even while the shards are not open."""
     yield _compactions(hosting)
     statistics = {} if hosting is None else hosting.disk.lsm.statistics()
     counters = {} if hosting is None else hosting.host.counters()

@@ -1,7 +1,11 @@
-"""Where shards should be: replicas spread over zones and nodes, leaders over nodes, with as few moves as possible.
+"""Computes where the replicas and leaders of the key-value shards should be.
 
-The functions are pure, and give the same result on every node. Zones come before balance: a node that is alone in one
-of three zones holds a replica of every shard. A node without a zone is a zone of its own.
+`place` starts from the previous plan, to move as few replicas as possible. It drops surplus replicas, adds missing
+ones, evens out the load of the nodes, and then evens out the leaders. `next_goal` takes one shard towards the plan, one
+replica at a time.
+
+The functions are pure, and give the same result on every node. Spreading over zones comes before balance: a node that
+is alone in one of three zones holds a replica of every shard. A node without a zone counts as a zone of its own.
 """
 
 from __future__ import annotations
@@ -14,9 +18,10 @@ _SCATTER = 0x9E3779B97F4A7C15  # 2**64 divided by the golden ratio
 
 
 def place(before: Sequence[Sequence[int]], zones: Mapping[int, str], factor: int) -> list[list[int]]:
-    """The replicas of each shard, the preferred leader first.
+    """Return the nodes of each shard's replicas, with the preferred leader first.
 
-    before: the same of the last plan, with an empty list for each shard at first. zones: of all nodes that take shards.
+    `before` is the previous result, or an empty list for each shard. `zones` has the zone of every node that may hold
+    shards, and `factor` is the replication factor.
     """
     placement = _Placement(before, zones)
     wanted = min(factor, len(zones))
@@ -66,7 +71,7 @@ class _Placement:
                 self._drop(shard, node)
 
     def _room(self, wanted: int, crowds: Counter[Hashable]) -> Counter[Hashable]:
-        """The replicas of each zone in an even spread that keeps the most of those that exist."""
+        """Return how many replicas each zone gets in an even spread that keeps as many existing ones as possible."""
         sizes = Counter(self._zones.values())
         room: Counter[Hashable] = Counter()
         for _ in range(wanted):
@@ -86,7 +91,7 @@ class _Placement:
             self._add(shard, min(ranked)[-1])
 
     def even_out(self) -> None:
-        """Move replicas from nodes to others that have at least two less, for as long as the zones allow."""
+        """Move replicas to nodes that hold at least two fewer, for as long as the zones allow."""
         stuck: set[tuple[int, int]] = set()  # pairs between which nothing could move
         while self._move_one(stuck) or (stuck and self._move_one(stuck := set())):
             pass
@@ -106,7 +111,10 @@ class _Placement:
         return False
 
     def _movable(self, giver: int, taker: int) -> Iterator[int]:
-        """First the replicas that are not on the giver yet, since to place them elsewhere costs nothing."""
+        """Yield the shards that can move from `giver` to `taker` without worsening their spread over zones.
+
+        Those that this plan has only just assigned to the giver come first, since reassigning them copies no data.
+        """
         given, taken = self._zones[giver], self._zones[taker]
         for shard in filterfalse(self._held[taker].__contains__, chain(self._new[giver], self._held[giver])):
             zones = [self._zones[node] for node in self.shards[shard]]
@@ -114,6 +122,7 @@ class _Placement:
                 yield shard
 
     def _crowds(self, replicas: Sequence[int]) -> Counter[Hashable]:
+        """Return the number of these replicas in each zone."""
         return Counter(self._zones[node] for node in replicas)
 
     def _add(self, shard: int, node: int) -> None:
@@ -144,6 +153,7 @@ def _choose_leaders(shards: list[list[int]], before: Sequence[Sequence[int]], zo
 
 
 def _close_gaps(shards: list[list[int]], led: dict[int, int], gap: int) -> bool:
+    """Move leads to replicas whose nodes lead at least `gap` fewer shards, and return whether any has moved."""
     has_moved = False
     for replicas in filter(None, shards):
         other = min(replicas, key=led.__getitem__)
@@ -161,6 +171,9 @@ def _put_first(replicas: list[int], node: int) -> None:
 
 
 def _scattered(shard: int, position: int) -> int:
-    """An order of equally good nodes that differs by shard, so that a failed node's load falls on all the others."""
+    """Return a hash that breaks ties between nodes differently for each shard.
+
+    The load of a failed node is then spread over all the others.
+    """
     mixed = (shard * 1_021 + position + 1) * _SCATTER % 2**64
     return (mixed ^ mixed >> 31) * _SCATTER % 2**64

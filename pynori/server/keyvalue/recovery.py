@@ -1,4 +1,9 @@
-"""What the key-value shards do with the verdict on their files: they do not vote while the files may be old.
+"""Keeps the key-value shards from voting while their files may be an old copy.
+
+A replica that was started from old files may have forgotten votes and acknowledgements, which breaks Raft. When the
+files are opened, they get a *verdict*, which is a `FileAge`. Unless they are current, each shard gets a *guard*
+(`keyvalue/recovery_guards.py`), under which it does not vote. This module decides when the guards begin, and lifts them
+on an operator's request. `cluster/recovery/DESIGN.md` compares its rules with those of the other stores.
 
 This module decides when the guards of the shards begin (`keyvalue/recovery_guards.py`), and lifts them for an operator.
 `cluster/recovery/DESIGN.md` compares its rules with those of the other stores.
@@ -39,10 +44,10 @@ _OWNER = ""  # of the high-water mark. The folder's name has the raft id already
 def open_and_assess(
     folder: Path | None, open_disk: Callable[[], LsmDisk], has_replicas: bool, is_alone: bool
 ) -> tuple[LsmDisk, FileAge]:
-    """Open the files of the shards by `open_disk`, and return them with their age. Blocks.
+    """Open the files of the shards by calling `open_disk`, and return them with their age. Blocks.
 
-    A node that is alone or has no replicas has promised nothing to others, and may run on a copy. But no node that has
-    replicas may take a missing folder for empty shards.
+    A node that is alone or has no replicas has promised nothing to others, so it may run on a copy. But a node that has
+    replicas must never mistake a missing folder for empty shards.
     """
     if folder is None:
         return open_disk(), FileAge.CURRENT
@@ -138,7 +143,10 @@ class ShardRecovery:
     # ------------------------------------------------------------ for operators
 
     def resume_voting(self) -> None:
-        """Lift the guards of all shards. If all nodes can follow, the shards at risk skip to the Unix time as term."""
+        """Lift the guards of all shards.
+
+        If all nodes support it, the shards that may lose writes jump to the Unix time as their term.
+        """
         now_s = int(self._clock.now().timestamp())
         self._host.resume_voting(now_s if all_know_histories(self._state) else 0)
 

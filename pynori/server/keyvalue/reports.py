@@ -1,6 +1,8 @@
-"""What a node tells the cluster about shards: their first use, the leads that it has won, and finished moves.
+"""Reports to the cluster what happens to the key-value shards on this node.
 
-Each kind of report has one command under way at most, which carries all that has come up since the last one.
+There are three kinds of report: a shard is used for the first time and has to be *started*, this node has become the
+leader of a shard, and a shard's move has finished. First uses and new leaders each have at most one command in
+progress, which carries everything that has come up since the last one.
 """
 
 from __future__ import annotations
@@ -26,7 +28,7 @@ from pynori.server.keyvalue.waiting import Outcome
 
 
 class Reports:
-    """Those of one host, from `start` to `stop`."""
+    """Sends the reports of one host, from `start` to `stop`."""
 
     def __init__(self, host: Host, state: ClusterState, table: ShardTable, views: Views, settings: Settings) -> None:
         self._host = host
@@ -52,7 +54,7 @@ class Reports:
         await self._tasks.cancel()
 
     def changed(self, shards: Collection[int], is_general: bool) -> None:
-        """The table has changed."""
+        """React to a change of the `ShardTable`: check the leaders of these shards, and watch the new moves."""
         table = self._table
         if any(self._host_leads_unknown(shard) for shard in shards):
             self._has_leaders.set()
@@ -64,7 +66,7 @@ class Reports:
     # ------------------------------------------------------------ first use
 
     def want(self, shard: int) -> None:
-        """Have the cluster start a shard. A call that still waits for it asks again."""
+        """Ask the cluster to start a shard. If that fails, a call that still waits for the shard asks again."""
         self._unstarted.add(shard)
         self._has_unstarted.set()
 
@@ -86,7 +88,7 @@ class Reports:
                 log.debug("shards", f"{len(shards)} shards cannot be started now: {error.message}")
 
     async def _await_registrations(self) -> None:
-        """Nodes that have just joined should hold shards from the beginning."""
+        """Wait briefly for all nodes to register, so that those that have just joined are in the first plan."""
         for _ in range(limits.SHARD_REGISTRATION_WAIT_MS // limits.MEMBERSHIP_POLL_MS):
             if len(self._table.nodes) == len(topology.nodes(self._state.topology)):
                 return
@@ -95,6 +97,7 @@ class Reports:
     # ------------------------------------------------------------ leaders
 
     def _host_leads_unknown(self, shard: int) -> bool:
+        """Return whether this node has a replica of a shard, and the cluster does not list it as the leader."""
         entry = self._table.started.get(shard)
         return entry is not None and entry["leader"] != self._node_id and self._node_id in entry["holders"]
 
@@ -122,11 +125,12 @@ class Reports:
     # ------------------------------------------------------------ moves
 
     def _observes(self, shard: int) -> bool:
-        """One node watches a move. Its questions also wake the shard."""
+        """Return whether this node watches a shard's move. The first of its wanted voters that is up does."""
         table = self._table
         return self._node_id == next((each for each in table.wanted(shard) if not table.is_down(each)), 0)
 
     async def _watch_move(self, shard: int) -> None:
+        """Poll a shard's members until they match its goal, and report that. The polling also wakes an idle shard."""
         table = self._table
         backoff = Backoff(limits.SHARD_REPORT_MS, limits.PEER_RETRY_MS_MAX, factor=1.25)
         try:
@@ -142,7 +146,7 @@ class Reports:
 
 
 async def members_of(host: Host, shard: int) -> Members:
-    """As the shard's leader confirms them. The question starts and wakes the shard."""
+    """Return a shard's members, as confirmed by its leader. This starts or wakes the shard if necessary."""
     done: Outcome[Members] = Outcome()
     host.members(shard, done)
     return await done.next()

@@ -1,7 +1,9 @@
-"""Snapshots on a schedule. A schedule has the fields of a backup task, and its status is in the cluster's state.
+"""Takes snapshots of the key-value shards on a schedule.
 
-All nodes work out from that state which of them is responsible: the mentor, or else one of the live nodes in turn.
-After a failed run it is the next one, which may have the disk space or the network that the first one lacked.
+A schedule has the same fields as a backup task. Its definition and status are in the cluster's state, from which all
+nodes work out which of them is responsible. That is the schedule's *mentor* node, if it names one that is up, and
+otherwise a live node chosen by the schedule's id. After a failed run the next node takes over, because it may have the
+disk space or the network that the first one lacked.
 """
 
 from __future__ import annotations

@@ -1,7 +1,11 @@
-"""The key-value service of a node with an RpcAddress: it registers the node, and keeps its replicas open.
+"""The key-value service of a node that has an RpcAddress. The handlers of gRPC and HTTP reach everything through it.
 
-The node first settles in its cluster and waits until all nodes know the service's commands. Then it opens its host and
-registers. The handlers of gRPC and HTTP reach everything through this class.
+The node first joins its cluster, and waits until all nodes support the service's commands. It then opens its *host*,
+which runs this node's replicas of the shards (`hosting.py`), and *registers* its gRPC address in the cluster's state.
+From then on it serves keys. A background loop reopens the host when it is outdated or has failed, and tells it about
+the free disk space.
+
+`_obstacle` lists the conditions under which the node must not serve.
 """
 
 from __future__ import annotations
@@ -56,7 +60,7 @@ _LOST_FOLDER = "node {} has lost its folder Shards. See /health there for what t
 
 
 class KvService(Service):
-    """Belongs to one event loop."""
+    """The key-value service of one node. Belongs to one event loop."""
 
     def __init__(
         self, state: ClusterState, settings: Settings, clock: Clock, rand: Rand, directory: Path | None,
@@ -99,11 +103,11 @@ class KvService(Service):
 
     @property
     def store(self) -> Keys:
-        """Raises: Unavailable."""
+        """The keys of all shards. Raises Unavailable if this node does not serve them."""
         return self.hosting().host.keys
 
     def hosting(self) -> Hosting:
-        """Raises: Unavailable, with the reason why this node cannot serve keys."""
+        """Return the open host. Raises Unavailable, with the reason, if this node cannot serve keys."""
         if self._hosting is None or not self._serves.is_set():
             problem = self._failure or self._refusal
             reason = self._obstacle() or (problem.text if problem else "this node is starting")
@@ -111,7 +115,7 @@ class KvService(Service):
         return self._hosting
 
     async def wait_until_serving(self, timeout_ms: float) -> None:
-        """For a call that has come while this node joins its cluster. `store` then tells whether it has."""
+        """Wait up to `timeout_ms` for this node to serve, as while it joins its cluster. A timeout raises nothing."""
         await _within(self._serves, timeout_ms)
 
     def ready_host(self, needs_upgrade: bool) -> Host | None:
@@ -121,7 +125,7 @@ class KvService(Service):
         return self._hosting.host
 
     async def wait_for_host(self, needs_upgrade: bool, timeout_ms: float) -> Host:
-        """Return the host, after waiting for so long for the node to serve. Raises: Unavailable, UpgradeRequired."""
+        """Return the host, waiting up to `timeout_ms` for the node to serve. Raises Unavailable or UpgradeRequired."""
         if (host := self.ready_host(needs_upgrade)) is not None:
             return host
         await self.wait_until_serving(timeout_ms)
@@ -134,19 +138,23 @@ class KvService(Service):
         return self.hosting().host
 
     def view(self) -> ClusterView:
-        """The same object for as long as nothing changes."""
+        """Return the cluster view by which clients route. It is the same object for as long as nothing changes."""
         return self._around.views.view()
 
     def listen_view(self, changed: Callable[[], None]) -> None:
         self.table.listeners.add(lambda shards, is_general: changed())
 
     async def snapshot_shard(self, shard: int, destination: str) -> ShardInfo:
-        """destination: a folder of this node; "" for the default one."""
+        """Write a snapshot of one shard into `destination`, a folder of this node, or "" for the default folder."""
         made = await self.snapshots.of_one_shard(shard, destination)
         return ShardInfo(shard, self.view().shards[shard].replicas, made)
 
     async def restore_shard(self, shard: int, source: str) -> ShardInfo:
-        """source: a snapshot, or a folder for its newest one of the shard; "" for the default folder."""
+        """Restore one shard from `source`.
+
+        That is the path of a snapshot, or a folder whose newest snapshot of the shard is used. "" is the default
+        folder.
+        """
         restored = await self.snapshots.restore_one_shard(shard, source)
         return ShardInfo(shard, self.view().shards[shard].replicas, restored)
 
@@ -155,7 +163,7 @@ class KvService(Service):
         return self.view().shards[wanted.id]
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """Another node opens a channel for its shards. Raises: Forbidden, Unavailable."""
+        """Open the channel on which another node's shards talk to this node's. Raises Forbidden or Unavailable."""
         self._state.driver.transport.check(hello)
         if topology.is_removed(self._state.topology, hello.get("id")):
             raise Forbidden(f"node {hello.get('node')} was removed from the cluster")
@@ -169,7 +177,7 @@ class KvService(Service):
         return None if self._hosting is None else self._hosting.folder
 
     def reconnect(self) -> None:
-        """This node has another certificate for its peers."""
+        """Reopen the links to the other nodes, because this node has a new certificate."""
         if self._hosting is not None:
             self._hosting.links.open_anew()
 
@@ -208,7 +216,7 @@ class KvService(Service):
         await self._keep_hosting()
 
     async def announce(self, address: str) -> None:
-        """The server listens for gRPC. A node that is a cluster by itself serves keys when this returns."""
+        """Take the address at which the server now listens for gRPC. A single node serves keys when this returns."""
         self._address = address
         self._may_register.set()
         self._changed.set()
@@ -228,6 +236,7 @@ class KvService(Service):
             await self._close_hosting()
 
     async def _follow(self) -> None:
+        """Keep the host open and informed, until cancelled. A node whose state may be old first catches up."""
         while self._is_behind:
             try:
                 await self._state.driver.read_barrier()
@@ -262,7 +271,7 @@ class KvService(Service):
         self._serves.set() if serves and not self._obstacle() else self._serves.clear()
 
     def _obstacle(self) -> str:
-        """Why this node must not serve keys; "": it may."""
+        """Return why this node must not serve keys, or "" if it may."""
         state = self._state
         if self._is_behind:
             return "this node's files may be an old copy, and it has not caught up with its cluster yet"
@@ -284,6 +293,7 @@ class KvService(Service):
         return "" if all_know_it or keyvalue.NODES in state.tables["cluster"] else _AWAITS_UPGRADE
 
     async def _keep_hosting(self) -> None:
+        """Close the host if it must be reopened, and open it if nothing prevents that."""
         async with self._switching:
             hosting = self._hosting
             if hosting and (hosting.is_outdated or self._obstacle() == _OUTGROWN or await self._should_reopen(hosting)):
@@ -341,6 +351,7 @@ class KvService(Service):
             log.debug("shards", f"this node cannot register for the key-value service now: {error.message}")
 
     def _look_at_disk(self, hosting: Hosting) -> None:
+        """Tell the host how much disk space it has, and whether it has to refuse writes."""
         space, reason = None if self._disk_watch is None else self._disk_watch.last, ""
         if space is not None:
             hosting.host.set_spare_space(space.free_bytes - space.refuse_bytes)
@@ -360,7 +371,10 @@ class KvService(Service):
     # ------------------------------------------------------------ for operators
 
     def is_ready(self) -> bool:
-        """A node that waits for an upgrade of the others serves documents, and must stay in its load balancer."""
+        """Return whether this node should get requests.
+
+        A node that only waits for the others to be upgraded is ready, because it serves documents.
+        """
         host = None if self._hosting is None else self._hosting.host
         if host is not None and (host.should_be_avoided or host.waits_for_files() or host.last_replicas()):
             return False
@@ -393,7 +407,7 @@ class KvService(Service):
         return found + health.problems(self._around, self._hosting) + self.schedules.problems()
 
     def shards_health(self, first: dict[str, Any]) -> dict[str, Any]:
-        """The keys of `/health` about shards. first: what stands for shard 0 until this node has a replica of it."""
+        """Return the fields of `/health` about shards. `first` stands in for shard 0 if there is no replica here."""
         return health.shards_health(self._around, self._hosting, first)
 
     def placement(self) -> dict[str, Any]:

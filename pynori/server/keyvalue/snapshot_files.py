@@ -1,7 +1,10 @@
-"""The file of a snapshot of shards, and its name. It has the pieces, checksums and encryption of a backup's file.
+"""Writes, reads and names the files of key-value snapshots. Everything here blocks.
 
-A file is written once from front to back. So a try that a change of the leader has ended stays in it, and the summary
-says which try of each shard is whole. `pynori/backup/FORMAT.md` has the bytes. Everything here blocks.
+A snapshot file uses the container format of backups, with its pieces, checksums and encryption. It holds the data of
+each shard as a sequence of *parts*. `pynori/backup/FORMAT.md` has the bytes.
+
+A file is written once, from front to back. If a change of leader interrupts the export of a shard, the parts of that
+*try* therefore stay in the file, and another try follows. The summary says which try of each shard is complete.
 """
 
 from __future__ import annotations
@@ -30,13 +33,13 @@ _PART: Final = struct.Struct("<II")  # shard, try
 
 
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
-    """What a file says of itself, also without its key."""
+    """The description of a snapshot file, which can be read without its key."""
 
     shards_format: int = 1
     made_at: datetime  # when it began
     cluster: str  # the id of the cluster
     shard_count: int
-    is_whole: bool  # of all shards; those that it does not list were empty
+    is_whole: bool  # It is a snapshot of all shards. Those that it does not list were empty.
     tries: dict[int, int]  # by shard, the try that is whole
     key_mark: str
     highest_term: int = 0  # of its shards; earlier versions do not tell it
@@ -56,7 +59,10 @@ def scope_of(shard: int | None) -> str:
 
 
 def listed(destination: Destination, scopes: Collection[str], task_mark: str | None = None) -> list[str]:
-    """The names of the snapshots at a destination, oldest first. task_mark: None for those of all tasks and none."""
+    """Return the names of the snapshots at a destination, oldest first.
+
+    `scopes` are values of `scope_of`. `task_mark` selects those of one schedule, "" those of none, and None all.
+    """
     found = (_NAME.fullmatch(entry.name) for entry in destination.list() if not entry.is_folder)
     return sorted(each[0] for each in found if each and each[1] in scopes and task_mark in (None, each[2] or ""))
 
@@ -111,7 +117,7 @@ class Reader:
         self._open = ExitStack()
 
     def begin(self, keys: Collection[Key]) -> None:
-        """keys: those that may be the file's."""
+        """Open the file and read its summary. The file's key is chosen from `keys`."""
         self._file = PieceReader(self._open.enter_context(self._destination.read(self._name)), self.address)
         try:
             self.summary = msgspec.json.decode(self._file.summary_text, type=Summary)

@@ -1,7 +1,8 @@
-"""Takes snapshots of one shard or of all, and restores them, on any node that runs the service.
+"""Takes snapshots of one key-value shard or of all, and restores them, on any node that runs the service.
 
-Each shard is read at one instant and replaced atomically, but the shards one after the other. The loop talks to the
-host, and a thread of the job's own to the file; one part at a time is in memory.
+Each shard is read at one instant and replaced atomically, but the shards are handled one after the other. The event
+loop talks to the host of the shards, while each snapshot or restore has its own thread for the file. Only one part of a
+shard's data is in memory at a time.
 """
 
 from __future__ import annotations
@@ -43,7 +44,8 @@ from pynori.server.tasks.backups.definition import LOCAL, Configuration, Places
 
 T = TypeVar("T")
 DEFAULT_FOLDER = "KeyValueSnapshots"  # in Backup.LocalRootPath, or else in the data directory
-Progress = Callable[[int, int], object]  # shards that are done, and all; it raises to end the job
+# Gets the number of finished shards and the total. It may raise to end the job.
+Progress = Callable[[int, int], object]
 
 
 @dataclass(frozen=True, slots=True)
@@ -91,7 +93,7 @@ class Snapshots:
     # ------------------------------------------------------------ where, and with which key
 
     def key_for(self, configuration: Configuration) -> Key | None:
-        """With a master key the shards are encrypted, and so are snapshots unless a task says otherwise."""
+        """Return the key for a snapshot. By default that is the master key, if there is one."""
         return configuration.key or (None if configuration.encryption == "None" else self._master_key)
 
     def destination(self, configuration: Configuration, kind: str) -> Destination:
@@ -131,7 +133,7 @@ class Snapshots:
         self, destination: Destination, shard: int | None, key: Key | None, task_mark: str = "",
         progress: Progress = lambda done, total: None,
     ) -> Made:  # fmt: skip
-        """shard: None for all."""
+        """Write a snapshot of one shard, or of all if `shard` is None."""
         around = self._around
         self._check_files(shard)
         if key is not None:
@@ -177,7 +179,10 @@ class Snapshots:
             )
 
     async def _export(self, job: _Job, writer: Writer, shard: int) -> tuple[int, _Reached]:
-        """Returns the number of the try that is whole, and how far the shard has got after it."""
+        """Write one shard into the file, trying again if that is interrupted.
+
+        Returns the number of the complete try, and the shard's term and log position after it.
+        """
         attempt = 0
         while True:
             attempt += 1
@@ -218,7 +223,11 @@ class Snapshots:
         self, source: Destination, name: str, shard: int | None, key: Key | None, may_replace: bool,
         progress: Progress = lambda done, total: None,
     ) -> Made:  # fmt: skip
-        """Replace a shard, or for None all that the snapshot has. name: "" for the newest snapshot at the source."""
+        """Replace one shard from a snapshot or, if `shard` is None, all that the snapshot has.
+
+        If `name` is "", the newest snapshot at the source is used. Unless `may_replace` is set, the shards must be
+        empty.
+        """
         around = self._around
         self._check_files(shard)
         if key is not None:
@@ -232,7 +241,8 @@ class Snapshots:
                 if not may_replace:
                     await self._require_empty(shards)
                 pieces, size_bytes = reader.pieces(), 0
-                while sizes := await job.do(_sizes_of_some, pieces):  # a damaged file must change nothing
+                # Verify the whole file first, so that a damaged one changes nothing.
+                while sizes := await job.do(_sizes_of_some, pieces):
                     size_bytes += sum(sizes)
                     progress(0, len(shards))
                 await self._prepare(reader.summary, shards, is_whole=shard is None and reader.summary.is_whole)
@@ -280,11 +290,13 @@ class Snapshots:
         return False
 
     async def _leave_foreign_terms(self, shards: list[int], summary: Summary, is_whole: bool) -> None:
-        """Make sure that no version of the snapshot's cluster is also one here, and so satisfies a condition.
+        """Raise the shards' terms above all that the snapshot's cluster may have used.
 
-        That cluster may have gone on after the snapshot, and may itself have been restored. The time in seconds is
-        above its terms in either case, if they are not ahead of the clock, as after repeated jumps; the new terms then
-        keep that lead. It may also have used further shards, so with `is_whole` all begin there.
+        Otherwise a client's version from that cluster could equal a new one here, and wrongly satisfy a condition. That
+        cluster may have continued after the snapshot, and may itself have been restored. In either case the Unix time
+        in seconds is above its terms, unless repeated jumps have put them ahead of the clock. The new terms then keep
+        the same lead. That cluster may also have started further shards, so with `is_whole` all shards begin at the new
+        term.
         """
         host = self._hosting().host
         lead = max(0, summary.highest_term + 1 - int(summary.made_at.timestamp()))

@@ -1,7 +1,7 @@
-"""What every node does once its cluster has the key-value service, also a node that does not run the service.
+"""The service that runs the `Coordinator` of the key-value shards on every node, even one without an RpcAddress.
 
-Any node may lead the cluster, and must then coordinate the shards. Until a node has registered for the service, this
-waits, and imports nothing else of this package.
+Any node may become the cluster's leader, and must then coordinate the shards. Until some node has registered for the
+key-value service, this service only waits, and imports nothing else of this package.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ class ShardSupervision(Service):
         await asyncio.gather(Coordinator(self._state, self._nodes, self._settings, self._clock).run(), self._resign())
 
     async def _resign(self) -> None:
-        """A node that has run the service before tells the cluster that it no longer does."""
+        """If this node was registered for the service but no longer runs it, tell the cluster so."""
         while (own := self._former_registration()) and own["address"]:
             fields = {"id": self._state.driver.node_id, "name": own["name"], "address": "", "zone": own["zone"]}
             with contextlib.suppress(PynoriError):

@@ -1,4 +1,16 @@
-"""What the cluster has agreed on about the key-value service, kept at hand as this node applies it."""
+"""An in-memory view of what the cluster's state says about the key-value service, updated as this node applies it.
+
+The state has these values:
+
+- The *nodes* that have registered for the service.
+- The *layout*: the number of shards and the replication factor, which the first use fixes.
+- The *plan*: on which nodes each shard should be.
+- An entry for each *started* shard, which is one that has been used. It has the shard's current `replicas`, and while
+  the shard is moving also its `goal`, which is the set of voters after the current step.
+
+A shard is *revived* when it is founded again after losing its majority. A shard that may have lost writes begins a new
+*history*.
+"""
 
 from __future__ import annotations
 
@@ -15,20 +27,20 @@ _OF_ALL_SHARDS = (NODES, LAYOUT, PLAN, topology.KEY[1])
 
 
 class ShardTable:
-    """The values are shared with the cluster's state, and must not be changed."""
+    """The nodes, plan and shards of the service. The values belong to the cluster's state, and must not be changed."""
 
     def __init__(self, state: ClusterState) -> None:
         self._table = state.tables["cluster"]
         self._naming = state.naming
         self.nodes: dict[int, Value] = {}  # that have registered, by raft id
-        self.layout: Value | None = None  # these two from the first use on
+        self.layout: Value | None = None  # This and `plan` are None until the first use.
         self.plan: Value | None = None
         self.started: dict[int, Value] = {}
         self.moving: set[int] = set()  # the shards that have a goal
         self.revival_count = 0  # grows when a shard is founded again
         self.histories: dict[int, int] = {}  # of the shards whose history is not 0; replaced at each change
         self._misplaced: set[int] = set()
-        self._unchecked: set[int] = set()  # shards that may have joined or left those
+        self._unchecked: set[int] = set()  # The shards for which `_misplaced` has to be updated.
         self.epoch = 0  # the raft index of the last change
         # They get the shards whose entries have changed, and whether the nodes or the plan have.
         self.listeners: Listeners[[Collection[int], bool]] = Listeners()
@@ -71,7 +83,10 @@ class ShardTable:
 
     @property
     def cluster_id(self) -> str:
-        """Empty until the first use, before which a node may still join another cluster and take its clients along."""
+        """The id of the cluster, or "" until the first use.
+
+        Before that, a node may still join another cluster and take its clients along.
+        """
         return "" if self.layout is None else str(self._table["identity"]["topology_id"])
 
     @property

@@ -23,7 +23,10 @@ def check_shard(around: Surroundings, shard: int) -> None:
 
 
 async def transfer(around: Surroundings, hosting: Hosting, wanted: ShardInfo) -> None:
-    """wanted: all replicas, or only the one that is to lead. Returns when the shard is there."""
+    """Move a shard to the replicas in `wanted`, and return when it is there.
+
+    `wanted` names either all replicas, or only the one that is to lead.
+    """
     table, shard = around.table, wanted.id
     check_shard(around, shard)
     await around.state.driver.read_barrier()
@@ -61,6 +64,7 @@ def _node(table: ShardTable, name: str) -> int:
 
 
 async def _arrival(table: ShardTable, hosting: Hosting, shard: int, replicas: list[int], moves_lead: bool) -> None:
+    """Wait until a shard has these replicas and, with `moves_lead`, the first of them leads."""
     loop = asyncio.get_running_loop()
     deadline = loop.time() + limits.SHARD_TRANSFER_WAIT_MS / 1_000
     while loop.time() < deadline:

@@ -1,4 +1,8 @@
-"""The cluster view by which clients route. It is made from the cluster's state alone, so all nodes agree on it."""
+"""Builds the *cluster view* by which key-value clients route: the nodes, and the replicas and leader of each shard.
+
+It is made from the cluster's state alone, so all nodes give the same view for the same *epoch*, which is the raft index
+of its last change.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +48,7 @@ class Views:
         return self._first_plan
 
     def view(self) -> ClusterView:
-        """A node that has left its cluster keeps its last view, since epochs must not fall."""
+        """Return the current view. A node that has left its cluster keeps its last one, since epochs must not fall."""
         table = self._table
         if not self._is_current and table.nodes:
             plan = self.plan()
@@ -62,7 +66,7 @@ class Views:
         return self._last
 
     def _shard(self, shard: int, planned: Sequence[int]) -> ShardInfo:
-        """Without a live leader, the flag is on the replica that should lead next."""
+        """Describe one shard. If it has no live leader, the replica that should lead next is marked as the leader."""
         table, entry = self._table, self._table.started.get(shard)
         replicas = [each for each in (planned if entry is None else entry["holders"]) if each in table.nodes]
         candidates = replicas if entry is None else (entry["leader"], *table.wanted(shard))

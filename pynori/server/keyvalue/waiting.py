@@ -1,4 +1,7 @@
-"""The host reports outcomes to callbacks. Operations that are not on the hot path await them instead."""
+"""Lets a coroutine await a result that the host of the key-value shards delivers to a callback.
+
+Only operations that are not on the hot path use this.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ T = TypeVar("T")
 
 
 class Outcome(Generic[T]):
-    """A callback for one outcome at a time."""
+    """A callback that queues the results or errors it gets, for `next` to await."""
 
     def __init__(self) -> None:
         self._outcomes: asyncio.Queue[T | PynoriError] = asyncio.Queue()
@@ -20,7 +23,7 @@ class Outcome(Generic[T]):
         self._outcomes.put_nowait(outcome)
 
     async def next(self) -> T:
-        """Raises: the error that the callback got."""
+        """Wait for the next result and return it. If the callback got an error, raise that."""
         outcome = await self._outcomes.get()
         if isinstance(outcome, PynoriError):
             raise outcome
