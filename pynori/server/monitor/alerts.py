@@ -1,8 +1,12 @@
 """Turns this node's problems into alerts, each with advice and a history that `alerts.json` keeps across restarts.
 
-A problem is raised as an alert when it is first seen, and resolved once it has been absent for ALERT_CLEAR_MS, so one
-that flickers is one alert. A dismissed alert stays away until its problem has been resolved and comes back, or gets
-worse. A usage hint or a crash is an event instead: each occurrence renews it, and it is resolved by a day without one.
+A `Problem` only says what is wrong now. An `Alert` also remembers since when, and whether it is active, dismissed or
+resolved. It is raised when its problem is first seen, and resolved once the problem has been absent for ALERT_CLEAR_MS,
+so a problem that comes and goes is a single alert. A dismissed alert stays dismissed until its problem is resolved and
+comes back, or gets worse.
+
+An *event*, such as a crash or a slow query, has no lasting state. Each occurrence renews its alert, which is resolved
+after a day without one.
 """
 
 from __future__ import annotations
@@ -112,7 +116,7 @@ class Alerts:
         self._group_id = group_id
         self._started_ms = clock.monotonic_ms()
         self._alerts: dict[tuple[str, str], Alert] = {}
-        self._clear_at_ms: dict[tuple[str, str], float] = {}  # unless the problem is seen again
+        self._clear_at_ms: dict[tuple[str, str], float] = {}  # When each alert is resolved, unless it is seen again.
         self._is_changed = False
         self._has_failed = False  # whether the last save failed
 
@@ -241,6 +245,7 @@ def without_effects(problems: Iterable[Problem], down: Iterable[str]) -> list[Pr
 
 
 def id_of(alert: Alert, server_id: str) -> str:
+    """Return an alert's id. All nodes give the same id to a problem of the whole cluster, so that it can be merged."""
     owner = "" if alert.kind in _OF_THE_CLUSTER or alert.key.startswith("clock/") else server_id
     return sha256("\0".join((owner, *alert.place)).encode(errors="replace")).hexdigest()[:10]
 

@@ -1,4 +1,8 @@
-"""The key figures of this node over the last hour. They are in memory, and begin again at each start."""
+"""The key figures of this node over the last hour, such as request rates, latencies and memory.
+
+The monitor calls `History.sample` periodically. That takes a *reading* of the running counters, and stores the
+difference from the previous reading as a `Sample`. The samples are kept only in memory, so they are lost at a restart.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,7 @@ _NO_FAILURES = ("success", "cas_failed", "cas_not_found")  # statuses of the key
 
 
 class Sample(msgspec.Struct, rename="pascal", gc=False):
-    """Rates and latencies cover the time since the sample before."""
+    """The figures at one time. Rates and latencies cover the time since the previous sample."""
 
     time: str
     requests_per_second: float
@@ -86,7 +90,10 @@ class History:
         return [each for at_ms, each in self._samples if at_ms > from_ms]
 
     def latest(self) -> tuple[Sample, list[dict[str, Any]]]:
-        """The figures of the node and of each database, since a reading that is at least MONITOR_FRESH_MS old."""
+        """Return the current figures of the node and of each database.
+
+        Rates are measured from an earlier reading that is at least MONITOR_FRESH_MS old.
+        """
         now = self._read()
         self._advance(now)
         before = self._recent[0]

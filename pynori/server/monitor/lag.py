@@ -1,7 +1,10 @@
-"""How far indexes, replication links and ETL tasks are behind, as problems and metrics; and the states of tasks.
+"""Measures how far indexes, replication links and ETL tasks are behind, and reports that as problems and metrics.
 
-Lag is the age of the oldest change that has not been processed. Each look notes the database's last etag for those who
-have not reached it, so a lag is too low by the time between two looks at most, and costs a write nothing.
+Lag is the age of the oldest change that has not been processed. It is measured by sampling, which costs a write
+nothing. At each measurement, every reader that is behind gets a *mark*: the time and the database's last etag. Its lag
+is the age of the oldest mark that it has not reached. That is too low by at most the time between two measurements.
+
+This module also exports the number of background tasks in each state.
 """
 
 from __future__ import annotations
@@ -76,7 +79,7 @@ class LagWatch(Service):
         self._found: list[DatabaseLag] = []
 
     def measure(self) -> list[DatabaseLag]:
-        """Of the open databases that can be read."""
+        """Return the lags of all open databases. A recent measurement is reused."""
         now_ms, opened = self._clock.monotonic_ms(), self._databases.open_databases()
         if now_ms - self._looked_ms >= limits.MONITOR_LAG_REUSED_MS or opened != [each.opened for each in self._found]:
             before, self._marks, self._looked_ms = self._marks, {}, now_ms
@@ -91,6 +94,7 @@ class LagWatch(Service):
         last_etag = opened.database.last_etag
 
         def seconds(key: tuple[str, ...], lacks: Callable[[int], bool]) -> float:
+            """Update the marks of one reader, and return its lag. `lacks` tells whether it has yet to reach an etag."""
             marks = self._marks[key] = before.get(key) or deque()
             while marks and not lacks(marks[0][1]):
                 marks.popleft()
@@ -107,7 +111,8 @@ class LagWatch(Service):
             lag = seconds((opened.group_id, link.destination.owner), link.accepted.__lt__) if behind else 0.0
             found.links.append((link, behind, max(0.0, lag - link.destination.delay_ms / 1_000)))
         for pipeline in opened.etl.own():
-            # The first changes that a new task reads may be years old.
+            # The changes that a new task reads may be years old, so cap the lag at the time for which it has been
+            # behind.
             if age := pipeline.backlog().get("LagSeconds"):
                 found.pipelines.append((pipeline, min(age, seconds((opened.group_id, pipeline.key), lambda _: True))))
 
@@ -135,7 +140,7 @@ class LagWatch(Service):
                 yield Problem(key, text, advice)
 
     def _of_links(self, database: DatabaseLag) -> Iterator[Problem]:
-        """A link that is down is a problem of its own."""
+        """Yield the links that are far behind. One that is down is left out, since it is reported elsewhere."""
         for link, _, seconds in database.links:
             if seconds >= self._alert_seconds and link.is_connected and not link.lasting_failure:
                 to = link.destination
@@ -144,7 +149,7 @@ class LagWatch(Service):
                 yield Problem(f"replication-lag/{to.task_id or to.name}", text, advice)
 
     def _of_tasks(self, database: DatabaseLag) -> Iterator[Problem]:
-        """Those that are stuck without an error. One that fails is a problem of its own."""
+        """Yield the ETL tasks that are far behind without an error. One that fails is reported elsewhere."""
         for pipeline, seconds in database.pipelines:
             if seconds >= self._alert_seconds and database.opened.etl.statistics(pipeline)["State"] == "Active":
                 text = f"{pipeline.title} is {seconds:.0f} s behind"

@@ -1,4 +1,4 @@
-"""Memory that runs short, and the time that journals and checkpoints wait for the disk."""
+"""Watches the machine for a shortage of memory and for a slow disk, and exports the times of syncs and checkpoints."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from pynori.server.base.service import Service
 
 @dataclass(frozen=True, slots=True)
 class Durations:
-    """A histogram. The last bucket has no bound."""
+    """A histogram of durations. `counts` has one more entry than `bounds_ms`, for those above the last bound."""
 
     bounds_ms: Sequence[float]
     counts: Sequence[int]
@@ -37,7 +37,7 @@ class Durations:
         return Durations(self.bounds_ms, counts, self.sum_ms - earlier.sum_ms)
 
     def quantile_ms(self, share: float) -> float:
-        """Interpolated within its bucket, as Prometheus does it."""
+        """Return a quantile, interpolated within its bucket as Prometheus does."""
         rank, low_ms = share * self.count, 0.0
         for count, high_ms in zip(self.counts, self.bounds_ms, strict=False):
             if rank <= count:
@@ -47,12 +47,12 @@ class Durations:
 
 
 def disk_durations() -> list[Durations]:
-    """Of small syncs, large syncs and checkpoints, since the process began."""
+    """Return the histograms of small syncs, large syncs and checkpoints, since the process began."""
     return [Durations(DISK_TIME_BOUNDS_MS, counts, sum_ms) for counts, sum_ms in disk_times()]
 
 
 class MachineWatch(Service):
-    """Its problems are those of the last `look`. root: of /proc and /sys."""
+    """Reports the problems that its last `look` has found. `root` is the folder that contains /proc and /sys."""
 
     def __init__(self, directory: Path | None, root: Path = Path("/")) -> None:
         self._directory = directory
@@ -63,6 +63,7 @@ class MachineWatch(Service):
         self._quiet_looks = 0
 
     def look(self) -> None:
+        """Check the memory, and judge the disk's speed once enough syncs, or enough calls, have passed."""
         self._short = list(self._of_memory())
         syncs = disk_durations()[0]
         recent = syncs.since(self._syncs)

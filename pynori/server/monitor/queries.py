@@ -27,7 +27,10 @@ _HUGE_ADVICE = "Read the results in pages with `limit`, or as a stream."
 
 
 class SlowQueries:
-    """Belongs to the event loop. hand_over: runs a call there, from any thread."""
+    """The logs of slow queries. Belongs to the event loop.
+
+    `hint` records a hint as an alert. `hand_over` schedules a call on the event loop, and may be used from any thread.
+    """
 
     def __init__(
         self, threshold_ms: int, clock: Clock, hint: Callable[[Problem], None],
@@ -42,16 +45,16 @@ class SlowQueries:
         self._counts = Counter[tuple[str, str]]()  # by group id and name
 
     def follow(self, opened: OpenDatabase, group_id: str) -> None:
-        """group_id: of its database, which all shards have in common."""
+        """Start watching the queries of an open database. `group_id` is the id that all its shards share."""
         opened.running_queries.on_end = partial(self._ended, opened.name, group_id)
 
     def page(self, group_id: str | None, after: int | None) -> dict[str, Any]:
-        """group_id: of a database; None: the log of the node."""
+        """Return the entries after the cursor `after`, of one database or, if `group_id` is None, of the node."""
         ring = self._all if group_id is None else self._own.get(group_id) or Ring[Entry](0)
         return {"ThresholdMs": self.threshold_ms, **ring.page(after)}
 
     def keep(self, group_id: Callable[[str], str]) -> None:
-        """Drop what is kept for deleted databases."""
+        """Drop the logs of deleted databases. `group_id` returns the current id for a database's name."""
         for gone in [key for key in self._counts if group_id(key[1]) != key[0]]:
             del self._counts[gone]
         for unused in self._own.keys() - {id for id, _ in self._counts}:  # the shards of a database share a log

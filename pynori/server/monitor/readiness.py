@@ -19,7 +19,7 @@ Facts = dict[str, Any]
 
 
 def of_node(monitor: Monitor) -> Facts:
-    """`Scrapes` and `Probes` say how many seconds ago the last ones came."""
+    """Return the facts about this node. `Scrapes` and `Probes` list how many seconds ago the last ones came."""
     settings, now_ms = monitor.settings, monitor.clock.monotonic_ms()
 
     def ages(times: deque[float]) -> list[float]:
@@ -35,7 +35,7 @@ def of_node(monitor: Monitor) -> Facts:
 
 
 def _disk(monitor: Monitor) -> Facts | None:
-    """`TrendBytes`: how much free space has gone in the last `TrendSeconds`."""
+    """Return the facts about the disk. `TrendBytes` is the free space that was used up in the last `TrendSeconds`."""
     if monitor.settings.run_in_memory:
         return None
     free_bytes, size_bytes = monitor.space()
@@ -49,7 +49,7 @@ def _disk(monitor: Monitor) -> Facts | None:
 
 
 def _lsm(monitor: Monitor) -> Facts | None:
-    """With the settings that somebody has given."""
+    """Return the write pressure of the key-value store, and those of its settings that are not at their defaults."""
     if monitor.kv is None:
         return None
     options = (each for each in OPTIONS if each.name.startswith("Lsm.") and monitor.origin(each) != "default")

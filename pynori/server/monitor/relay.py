@@ -1,4 +1,8 @@
-"""Asks any node of the cluster for a report, so that a caller needs to reach only one. It needs no majority."""
+"""Fetches a report from any node of the cluster, so that a client needs to reach only one. It needs no majority.
+
+A `Question` names one of the reports in `reports.py`. This node answers it directly if it is the one asked, and
+otherwise sends it to that node over a channel.
+"""
 
 from __future__ import annotations
 
@@ -32,18 +36,18 @@ class Relay:
         self._tasks = tasks
 
     def urls(self) -> dict[str, str]:
-        """Of all nodes, by tag."""
+        """Return the URLs of all nodes, by tag."""
         return topology.urls(self._state.topology) | {self._state.node_tag: self._state.url}
 
     def known(self, tag: str) -> str:
-        """The tag as the cluster spells it. Raises: InvalidArgument."""
+        """Return a node's tag as the cluster spells it. Raises InvalidArgument if there is no such node."""
         if tag.upper() not in self.urls():
             names = ", ".join(map(self._state.naming.names.name_of, self.urls()))
             raise InvalidArgument(f"'node' must be one of {names}, got '{tag[:40]}'")
         return tag.upper()
 
     async def ask(self, tag: str, question: Question) -> Report:
-        """Raises: NodesNotReachable, and what the report raises on this node."""
+        """Return one node's report. Raises NodesNotReachable for another node, or the report's error on this one."""
         from pynori.server.monitor.reports import report
 
         if tag == self._state.node_tag:
@@ -89,7 +93,10 @@ class Relay:
             copies.add(tag, await self.ask(tag, question))
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """Another node asks. Raises: Forbidden when it is of another cluster, InvalidArgument."""
+        """Open the channel on which another node asks for a report.
+
+        Raises Forbidden for a node of another cluster, and InvalidArgument for an unknown or malformed question.
+        """
         from pynori.server.monitor.reports import REPORTS, Question, report
 
         self._state.driver.transport.check(hello)

@@ -1,6 +1,9 @@
-"""What a node reports about itself, as JSON values. `REPORTS` has each by the name under which other nodes ask.
+"""The reports that a node gives about itself, as JSON values.
 
-No report checks a permission: the node that the caller asks does that.
+Each report is a function of the `Monitor` and a `Question`. `REPORTS` lists them under the names by which routes and
+other nodes ask for them (`relay.py`). A few, such as "dismiss" and "cancel-query", act instead of reporting.
+
+No report checks a permission. The node that receives the client's request does that.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ _HIDDEN = frozenset(each.name for each in fields(Settings) if not each.repr)
 
 
 class Question(msgspec.Struct, omit_defaults=True):
-    """Which report is wanted. Each reads the fields that concern it."""
+    """Names the report that is wanted. Each report reads only those other fields that concern it."""
 
     report: str
     database: str | None = None
@@ -112,7 +115,7 @@ def _queries(monitor: Monitor, question: Question) -> Report:
 
 
 def _cancel_query(monitor: Monitor, question: Question) -> Report:
-    """`count` is the query's id, and `id` the name of its index."""
+    """Cancel a running query. The question's `count` holds the query's id, and its `id` the name of the index."""
     instances = _instances_of(monitor, question.database or "")
     return {"WasRunning": any(opened.running_queries.kill(question.id, question.count) for opened in instances)}
 
@@ -143,6 +146,7 @@ def _settings(monitor: Monitor, question: Question) -> Report:
 
 
 def _spelt(value: object) -> str | None:
+    """Return the value of a setting as a string. A URL loses its user and its query, which may hold secrets."""
     if isinstance(value, tuple):
         return ",".join(value)
     if value is None or isinstance(value, bool):
@@ -187,7 +191,7 @@ def _raft(monitor: Monitor, question: Question) -> Report:
 
 
 def _entry(entry: Entry, commit: int) -> Report:
-    """Without the command's fields, which hold values and secrets."""
+    """Describe an entry of the Raft log, without the command's fields, which hold values and secrets."""
     is_command = entry.kind == EntryKind.NORMAL
     name = "membership" if not is_command else decode_proposal(entry.data).name if entry.data else "new leader"
     return {
@@ -224,7 +228,7 @@ def _indexes(monitor: Monitor, question: Question) -> Report:
 
 
 def _index(index: Index) -> Report:
-    """With the cost of the batches that it remembers."""
+    """Describe an index, with the cost of the recent batches that it remembers."""
     documents, taken_ms = sum(e.documents for e in index.batches), sum(e.duration_ms for e in index.batches)
     return {
         "Name": index.name, "State": index.state, "Errors": len(index.errors), "Batches": len(index.batches),
@@ -239,7 +243,10 @@ def _instance(monitor: Monitor, question: Question) -> Report:
 
 
 def _sound_copy(monitor: Monitor, question: Question) -> Report:
-    """What a repair may copy from: the change vector of an instance that is open and not known to be damaged."""
+    """Report the change vector of an instance, or None unless it is open and free of known damage.
+
+    A repair may copy only from such an instance.
+    """
     key = (question.database or "").lower()
     opened, _ = monitor.databases.look_up(key)
     damaged = [each.database or "" for each in monitor.problems_of_node() if each.kind == "damaged-pages"]
@@ -268,7 +275,7 @@ REPORTS: dict[str, Callable[[Monitor, Question], Report]] = {
 
 
 async def report(monitor: Monitor, question: Question) -> Report:
-    """Raises: PynoriError."""
+    """Produce the report that a question names. Raises PynoriError."""
     if question.report == "instance":
         await measure_backlogs(monitor, question.database or "")
     found = REPORTS[question.report](monitor, question)

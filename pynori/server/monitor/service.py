@@ -1,4 +1,8 @@
-"""The monitor of a node: it looks at all problems regularly, and keeps the alerts and the key figures."""
+"""The monitor of a node: it polls the problems of all services, and keeps the alerts and the key figures.
+
+`Monitor` owns the other objects of this package, and `watch` updates them every MONITOR_LOOK_MS. The reports in
+`reports.py` read everything through it.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +59,11 @@ class Monitor(Service):
         space: Callable[[], tuple[int, int]],
         kv: KvService | None,
     ) -> None:
-        """key: for the file of alerts. problems: of all services. space: the free and all bytes of the disk."""
+        """Create the monitor and its parts.
+
+        `key` encrypts the file of alerts. `problems` returns the problems of all services, and `space` the free and
+        total bytes of the disk.
+        """
         self.settings = settings
         self.state = state
         self.databases = databases
@@ -82,7 +90,7 @@ class Monitor(Service):
         databases.listen_to_admissions(lambda opened: self.slow_queries.follow(opened, self.group_id(opened.name)))
 
     def group_id(self, database: str) -> str:
-        """Of the database with this name; "": there is none."""
+        """Return the id of the database with this name, or "" if there is none. All shards of a database share it."""
         records = self.state.records
         if (shard_map := self.state.sharded.maps.get(database.lower())) is not None:
             return shard_map.id

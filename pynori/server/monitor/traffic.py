@@ -1,6 +1,7 @@
-"""The live watch of requests. They are recorded only while somebody polls, or while the log level asks for them.
+"""The live view of requests. They are recorded only while somebody polls for them, or the log level asks for them.
 
-Each poll allows a number of further entries, so a watch costs a busy node no more than a quiet one.
+A poll starts or renews a `Watch`, of one database or of all. A watch expires unless it is polled again. Each poll
+allows a limited number of further entries, so a watch costs a busy node no more than a quiet one.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ class Watch:
 
 
 class Traffic:
-    """Belongs to the event loop."""
+    """The watches of one node. Belongs to the event loop."""
 
     def __init__(self, clock: Clock) -> None:
         self.listeners: list[Callable[[], None]] = []  # called when `is_wanted` has changed
@@ -35,14 +36,14 @@ class Traffic:
         self._watches: dict[str | None, Watch] = {}  # by the group id of a database; None: of all requests
 
     def poll(self, group_id: str | None, after: int | None) -> dict[str, Any]:
-        """What has been recorded since a cursor. `IsPartial`: the recording had run out of room."""
+        """Renew a watch, and return its entries after the cursor `after`. `IsPartial` says that it ran out of room."""
         before = self._watches.get(group_id) or Watch(Ring(limits.LIVE_REQUESTS_KEPT), 0)
         self._watches[group_id] = Watch(before.ring, self._clock.monotonic_ms() + limits.LIVE_REQUESTS_MS)
         self.adjust()
         return {"IsPartial": not before.room, **before.ring.page(after)}
 
     def watches(self, group_id: str) -> list[Watch]:
-        """Those that want a request for a database."""
+        """Return the watches that should record a request for this database."""
         return [each for key in (None, group_id) if (each := self._watches.get(key)) and each.room]
 
     def add(self, watch: Watch, entry: Entry) -> None:

@@ -1,7 +1,8 @@
-"""Changes the level of the log while the server runs, in the words of RavenDB 5 (modes) and 7 (levels).
+"""Lets clients change the log level while the server runs, with RavenDB 5's *modes* or RavenDB 7's *levels*.
 
-A change holds until the server starts again; the settings say with which level it starts. The server keeps log files by
-number and size (`limits.LOG_FILES_KEPT`). A client may set their greatest age and reads it again, but it has no effect.
+A change lasts until the next start, when the level from the settings applies again. The server limits its log files by
+number and size (`limits.LOG_FILES_KEPT`). A client may set a retention time and size and read them back, but they have
+no effect.
 """
 
 from __future__ import annotations

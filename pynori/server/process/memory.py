@@ -1,7 +1,8 @@
-"""The memory budget of a server's process: sets it, gives back what quiet databases hold, and shows it in metrics.
+"""Sets the memory budget of the server's process, frees what idle databases hold, and reports both as metrics.
 
-Changed pages of all databases and indexes share one half of the budget; the engine divides it (`storage/budget.pyx`).
-The other half is for the transactions under way, above all the batches of indexes, whose size follows the budget.
+The changed pages of all databases and indexes share one half of the budget, which the engine divides among them
+(`storage/budget.pyx`). The other half is for the transactions in progress, above all the batches of indexes, whose size
+depends on the budget. The *hints* are the caches that locate documents by id.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def budget_bytes(settings: Settings) -> int:
 
 
 class MemoryBudget:
-    """Holds for the whole process from the moment it is made."""
+    """Applies the budget to the whole process as soon as it is created."""
 
     def __init__(self, settings: Settings) -> None:
         self._size_bytes = budget_bytes(settings)

@@ -1,6 +1,7 @@
-"""Divides the open files of the process: databases and indexes leave a part of them to connections.
+"""Budgets the file descriptors of the process, so that databases and indexes leave a share of them to connections.
 
-Connections do not count against databases, because they get only what is left: see `runtime/net/connection_budget.py`.
+Connections do not count against the databases' share, because they get only what is left. See
+`runtime/net/connection_budget.py`.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ from pynori.runtime.system import resources
 
 
 def needed_by(environments: int, is_encrypted: bool) -> int:
-    """The files that so many databases and indexes open."""
+    """Return how many files `environments` databases and indexes keep open."""
     return environments * (limits.FILES_PER_ENCRYPTED_ENVIRONMENT if is_encrypted else limits.FILES_PER_ENVIRONMENT)
 
 
 def leave_free(percent: int, file_count: int = 0) -> bool:
-    """Return whether so much of the limit stays free or with connections, after so many more files have opened."""
+    """Return whether `percent` of the limit would be free or held by connections after opening `file_count` files."""
     return _leaves_percent(percent, resources.open_files() - count_connections() + file_count)
 
 
@@ -33,7 +34,7 @@ def _leaves_percent(percent: int, used_count: int) -> bool:
 
 
 def check_room(what: str, file_count: int) -> None:
-    """Raises: Overloaded when so many more files would take those that are kept for connections."""
+    """Raise Overloaded if opening `file_count` more files would use up those reserved for connections."""
     if not has_room(file_count):
         raise Overloaded(f"{what} needs {file_count} open files: {shortage()}")
 

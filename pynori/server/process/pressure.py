@@ -1,6 +1,7 @@
-"""Notices pressure from outside: a host that gives the processors to other machines, and a slow or throttled disk.
+"""Detects pressure from outside the server: CPU time that the host gives to other machines, and a slow disk.
 
-It compares the kernel's counters from one look to the next, and writes nothing. What a system does not tell is skipped.
+It reads the kernel's counters in /proc and /sys periodically, and compares them with the previous reading. It writes
+nothing. A counter that the system does not provide is skipped.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ UNTOLD = (OSError, ValueError, IndexError)
 
 @dataclass(frozen=True, slots=True)
 class Sign:
-    """A ratio of two counters. From `threshold` on it is worth the hint."""
+    """One kind of pressure, measured as the ratio of two counters' increases. A hint is shown from `threshold` on."""
 
     metric: str
     sentence: str
@@ -49,7 +50,10 @@ STALL = Sign(
 
 
 class PressureWatch(Service):
-    """directory: of the data; None: it is in memory. root: of /proc and /sys."""
+    """Watches the CPU, and the disk of the data `directory`, which is None for a server in memory.
+
+    `root` is the folder that contains /proc and /sys.
+    """
 
     def __init__(self, directory: Path | None, clock: Clock, root: Path = Path("/")) -> None:
         self._directory = directory
@@ -91,6 +95,7 @@ class PressureWatch(Service):
         return {sign: sign.hint.format(value=value, device=self._device) for sign, value in high}
 
     def _read(self) -> dict[Sign, tuple[float, float]]:
+        """Return the two counters, numerator and denominator, of each sign that the system provides."""
         counters: dict[Sign, tuple[float, float]] = {}
         with contextlib.suppress(*UNTOLD):
             ticks = [int(each) for each in self._words("proc/stat")[1:9]]  # from user to steal

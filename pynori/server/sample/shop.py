@@ -1,6 +1,7 @@
-"""The shop that the examples of RavenDB's documentation query: its collections, ids, fields, years and indexes.
+"""A sample database in the shape of the shop that the examples in RavenDB's documentation query.
 
-The values are made up, as those of the sample database are.
+It has that shop's collections, ids, fields, years and indexes. The values are invented, by the generator of
+`trading_house.py`.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The sample database: a small trading house, made from a seed, the same in every place.
+"""The sample database: a small trading house. It is generated from a fixed seed, so it is the same everywhere.
 
 Categories, suppliers, products, cities, companies (its customers), employees and orders refer to one another by id, as
 documents of a real application do. Their names and texts come from the word lists in `words.py`.
@@ -55,13 +55,13 @@ async def fill_sample(database: Database) -> int:
 
 
 async def check_empty(database: Database) -> None:
-    """Raises: OperationFailed when the database has documents."""
+    """Raise OperationFailed if the database has documents."""
     if await count_documents(database):
         raise OperationFailed("You cannot create sample data in a database that already contains documents")
 
 
 def sample_documents(seed: int = SEED) -> Iterator[tuple[str, Document]]:
-    """The id and the document, with its @metadata, of the whole sample. A document comes after those it refers to."""
+    """Yield the id and content of each document of the sample. A document comes after those that it refers to."""
     return SampleMaker(seed).documents()
 
 

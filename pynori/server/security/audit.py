@@ -1,10 +1,10 @@
-"""The audit log: one JSON object a line, one file a day.
+"""The audit log: one JSON object per line, and one file per day.
 
-Each line holds the SHA-256 of the line before it, also across files and restarts, so `verify` finds a line that was
-changed or removed. A log that cannot be written does not stop the work: `/health` reports it.
+Each line holds the SHA-256 of the line before it, also across files and restarts, so `verify` can detect a line that
+was changed or removed. If the log cannot be written, the server continues and `/health` reports it.
 
-Anybody can cause refusals without end. So such lines have a budget for each caller and minute, and a later line counts
-those that were left out. What an administrator has done is never left out.
+Anybody can cause an endless number of refused requests. Such lines therefore have a budget for each caller and minute,
+and a later line says how many were left out. The actions of an administrator are never left out.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ class AuditLog(Service):
     """The log of one node. It belongs to the event loop."""
 
     def __init__(self, folder: Path, kept_hours: int, clock: Clock, doubt: Callable[[], str] = str) -> None:
-        """doubt: says why old files must not be removed by the clock now. Raises: CannotStart."""
+        """Open the log. Raises CannotStart if it cannot be written.
+
+        `doubt` returns why the clock cannot be trusted, or "". While it gives a reason, no old files are removed.
+        """
         self._doubt = doubt
         self._folder = folder
         self._kept = timedelta(hours=kept_hours)
@@ -71,7 +74,10 @@ class AuditLog(Service):
             self._previous, self._failure, self._lost_count = _hash(text), "", 0
 
     def write_frequent(self, event: str, caller: str, /, **fields: Any) -> None:
-        """As `write`, within the budget of the registered caller with this name; "": of all others."""
+        """Add a line as `write` does, unless the caller's budget is used up.
+
+        `caller` is the name of a registered caller, or "" for all others, which share one budget.
+        """
         self._frequent[event, caller] += 1
         if self._frequent[event, caller] <= limits.AUDIT_FREQUENT_LINES_MAX:
             self.write(event, **fields)
@@ -96,7 +102,10 @@ class AuditLog(Service):
         return [Problem("audit-log", f"{self._failure}; lost lines: {self._lost_count}")] if self._failure else []
 
     def _resume(self) -> None:
-        """Find the last line. One that a crash or a full disk has cut gets its line end, and stays in the chain."""
+        """Find the hash of the last line in the files.
+
+        A line that a crash or a full disk has cut short gets its newline, and stays in the chain.
+        """
         self._folder.mkdir(0o700, parents=True, exist_ok=True)
         newest = max((path for path in self._folder.glob(FILES) if path.stat().st_size), default=None)
         self._previous = ""
@@ -122,7 +131,7 @@ class AuditLog(Service):
 
 
 def verify(files: list[Path]) -> Iterator[str]:
-    """A sentence for each break of the chain through these files. Raises: OSError."""
+    """Yield a message for each break in the chain of hashes through these files. Raises OSError."""
     previous = None
     for path in files:
         with path.open("rb") as file:

@@ -21,7 +21,11 @@ _LAST_PART = 4  # a short-lived certificate is reported only in the last quarter
 
 
 def check_at_start(tls: NodeTls, settings: Settings, clock: Clock) -> list[str]:
-    """Warnings for the log. Raises: CannotStart, when no client would take the certificate and no peer can renew it."""
+    """Check the certificate when the server starts, and return warnings for the log.
+
+    Raises CannotStart if no client would accept the certificate and no peer can renew it, or if it is not for the host
+    of PublicServerUrl.
+    """
     certificate, warnings = tls.credential.certificate, []
     if fault := certificate.fault_as_server(clock.now()):
         message = f"the certificate '{certificate.name}' {fault}; put a new one into {settings.certificate_path}"

@@ -1,4 +1,9 @@
-"""The start of a server with a master key: gets the key, opens the ring, and encrypts a state that is in the clear."""
+"""Prepares encryption when a server starts.
+
+The *master key* comes from a file or from the output of a program. It opens the *key ring*, which holds the keys of the
+encrypted databases and the *system key* that encrypts the cluster's state. At the first start with a master key, the
+ring is created, and an existing state is encrypted.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +30,7 @@ SETTINGS = "Security.MasterKey.Path or Security.MasterKey.Exec"
 
 
 def open_ring(settings: Settings, directory: DataDirectory | None) -> KeyRing | None:
-    """None: this server cannot hold encrypted databases. Blocks. Raises: CannotStart."""
+    """Return the key ring, or None if this server cannot hold encrypted databases. Blocks. Raises CannotStart."""
     try:
         master = _master_key(settings)
         if directory is None:
@@ -40,6 +45,7 @@ def open_ring(settings: Settings, directory: DataDirectory | None) -> KeyRing | 
 
 
 def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
+    """Open or create the key ring of a data directory, and make sure that the cluster's state is encrypted."""
     install_cipher()
     with contextlib.suppress(OSError):
         Path("/proc/self/coredump_filter").write_text("0")  # a core dump of it or its children holds no memory
@@ -67,7 +73,10 @@ def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
 
 
 def _repair(ring: KeyRing, path: Path) -> None:
-    """A failure, such as a full disk, does not stop the start: the next one tries again."""
+    """Rewrite the ring's damaged or missing files.
+
+    A failure, such as a full disk, does not stop the start. The next start tries again.
+    """
     if ring.source == SYSTEM_KEY:
         log.error(
             "security", f"{path} and its copy are damaged or missing, so the keys of the encrypted databases are lost. "
@@ -82,7 +91,11 @@ def _repair(ring: KeyRing, path: Path) -> None:
 
 
 def _encrypt_state(directory: DataDirectory, key: Key) -> None:
-    """After a failure, such as a full disk, the server can still start without a master key."""
+    """Encrypt the cluster's state. Raises CannotStart if that fails, for example on a full disk.
+
+    If the state is then still readable without a key, the new key files are removed, so that the server can start
+    without a master key.
+    """
     try:
         encrypt_store(directory.system, key)
     except (EngineError, OSError) as error:
@@ -115,7 +128,10 @@ def _master_key(settings: Settings) -> Key | None:
 
 
 def _output_of(program: str, arguments: str, timeout_seconds: int) -> Key:
-    """The program writes its errors to those of the server. No message repeats its arguments or its output."""
+    """Run the program that prints the master key, and return the key.
+
+    The program shares the server's standard error. No message repeats its arguments or its output, which may be secret.
+    """
     name = f"Security.MasterKey.Exec: {program}"
     try:
         process = subprocess.Popen([program, *shlex.split(arguments)], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE)

@@ -1,7 +1,16 @@
 """Renews the certificate of a running node, in step with its cluster. pynori/cluster/PROTOCOL.md has the steps.
 
-A new credential comes from the file of the settings, from an administrator, or from another node. Each round compares
-what this node holds with the cluster's state and does what is missing, so a renewal goes on after any interruption.
+A *credential* is a certificate with its private key. A new one comes from the file named in the settings, from an
+administrator, or from another node. Nodes recognize each other by the fingerprints of their certificates, so the
+cluster's state has an entry for each node:
+
+- `serving` is the certificate that the node shows to clients.
+- `known` is the one by which the other nodes know it. It changes to `serving` once they all trust that.
+- `trusts` lists the certificates of other nodes that it accepts.
+- `wanted` is the certificate that it is to change to.
+
+Each round compares what this node holds with the cluster's state and does what is missing, so a renewal continues after
+any interruption.
 """
 
 from __future__ import annotations
@@ -103,7 +112,10 @@ class Renewal:
             self._changed.set()
 
     def _name_peers(self) -> None:
-        """A certificate counts a little longer than a node shows it, so that what is under way can end."""
+        """Tell the TLS layer which certificates identify nodes of this cluster.
+
+        A certificate stays accepted for a short time after its last use, so that work in progress can finish.
+        """
         now_ms, in_use = self._clock.monotonic_ms(), self._tls.own_fingerprints | self._of_others()
         self._retired |= dict.fromkeys(self._in_use - in_use, now_ms + limits.CERTIFICATE_GRACE_MS)
         self._retired = {each: until_ms for each, until_ms in self._retired.items() if until_ms > now_ms}
@@ -161,7 +173,10 @@ class Renewal:
         return bool(self._state.away()) and days_left >= limits.CERTIFICATE_URGENT_DAYS
 
     async def _publish(self, for_all: bool = False) -> None:
-        """Tell the cluster what this node holds, unless it knows. for_all: every node is to take its certificate."""
+        """Update this node's entry in the cluster's state, if it differs from what the node holds.
+
+        With `for_all`, every other node is asked to change to this node's certificate.
+        """
         held, entry, others = self._tls.held, self._entry(self._own), self._others().values()
         new = held.serving.certificate
         fields: dict[str, Any] = {
@@ -195,7 +210,7 @@ class Renewal:
     # ---------------------------------------------------------------- new credentials
 
     async def check_replacement(self, credential: Credential) -> None:
-        """Raise what `replace_everywhere` would refuse a credential with."""
+        """Raise the error with which `replace_everywhere` would refuse a credential, if any."""
         self._require_fit(credential.certificate, [self._own, *self._others().values()])
         new_context(credential.pem())  # a weak one is refused now, and not when it has waited
         await self._state.driver.read_barrier()
@@ -214,7 +229,7 @@ class Renewal:
                 await self._publish(for_all=True)
 
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """Another node brings a credential."""
+        """Open the channel on which another node delivers a new credential."""
         return Channel(lambda _, pem: self._tasks.start("installing a certificate", self._take(pem)), lambda _: None)
 
     async def _take(self, pem: bytes) -> None:
@@ -227,7 +242,10 @@ class Renewal:
                     await self._hold(replace(self._tls.held, serving=credential))
 
     async def _watch_file(self) -> None:
-        """A file that cannot be used is read again and again: it may be half written, or its key may come later."""
+        """Start serving the certificate in the configured file whenever that file changes.
+
+        A file that cannot be used is read again at each check, since it may be half written or its key may come later.
+        """
         paths = [path for path in (self._settings.certificate_path, self._settings.certificate_key_path) if path]
         taken: list[bytes] = []
         while True:
@@ -262,7 +280,7 @@ class Renewal:
                 raise InvalidArgument(f"the new certificate {fault}")
 
     def _fault(self, new: Certificate, node: topology.Node) -> str:
-        """Why the clients of a node would refuse a certificate, as the end of a sentence; "": they would not."""
+        """Return why a node's clients would refuse a certificate, as the end of a sentence, or "" if they would not."""
         if fault := new.fault_as_server(self._clock.now()):
             return fault
         old, hosts = self._tls.credential.certificate, [Address.parse(node["url"]).host]
