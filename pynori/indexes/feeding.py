@@ -181,7 +181,7 @@ def documents_of(
 
 
 def collections_to_read(feeder: Feeder, documents: DocumentSnapshot) -> list[str]:
-    """Return the collections that the feeder names. If it reads all documents, return all existing ones."""
+    """Return the collections that the feeder names. If it reads all documents, return all that exist but `@hilo`."""
     if feeder.collections is not None:
         return list(feeder.collections)
     return [name for name, _, _, _ in documents.collections() if lower(name) != HILO]

@@ -121,7 +121,7 @@ def require(condition: object) -> None:
 class _Compiler:
     """A recursive descent parser that emits steps. It compiles patches, and its subclasses the other kinds.
 
-    Each method that parses a construct returns the index of the step that evaluates it.
+    A method that parses a statement or an expression returns the index of the step that evaluates it.
     """
 
     def __init__(self, program: Program) -> None:

@@ -135,7 +135,10 @@ def lives_unheard(node: NodeHealth, now_ms: float, periods: Periods) -> bool:
 
 
 def awaits_witness(node: NodeHealth, now_ms: float, periods: Periods) -> bool:
-    """Return whether no other node has confirmed a node's silence yet, so that it may be a broken link (rule 6)."""
+    """Return whether to wait for another node to confirm a node's silence, which may be a broken link (rule 6).
+
+    The wait ends with the rehab period, and there is none without a `sight` of the node.
+    """
     return node.sight is not None and not _is_missed_by_others(node.sight) and now_ms - node.seen_ms <= periods.rehab_ms
 
 

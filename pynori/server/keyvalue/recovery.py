@@ -5,9 +5,6 @@ files are opened, they get a *verdict*, which is a `FileAge`. Unless they are cu
 (`keyvalue/recovery_guards.py`), under which it does not vote. This module decides when the guards begin, and lifts them
 on an operator's request. `cluster/recovery/DESIGN.md` compares its rules with those of the other stores.
 
-This module decides when the guards of the shards begin (`keyvalue/recovery_guards.py`), and lifts them for an operator.
-`cluster/recovery/DESIGN.md` compares its rules with those of the other stores.
-
 The verdict OLD has to outlast a crash, although opening the files destroys the evidence: it creates a lost folder, and
 renews the mark. So the verdict is first stored as the file `old-copy` beside the folder. That file is deleted once the
 host has stored the verdict in the shards' own files. The verdict REBOOTED needs no such file, because the folder keeps
