@@ -1,4 +1,9 @@
-"""Keeps the lowest of many numbers: a heap of fixed size whose root is the item that leaves next."""
+"""Keeps the k lowest of many numbers, in a max-heap of fixed size.
+
+The root is the worst item that is kept, so it is the one that a better item replaces. An item has a key and a *tag*,
+which identifies its owner. Items are ordered by key, then by the columns in `later`, then by tag. A caller that
+wants the highest numbers negates them.
+"""
 
 from libc.stddef cimport size_t
 

@@ -1,4 +1,9 @@
-"""Columns: buffers with one double for each entry of a set or an order. They are added up, scaled and sorted by."""
+"""Adds, scales and sorts by columns, which hold the scores, distances or random keys of a query's matches.
+
+A *column* is a buffer with one double for each index entry in a list of ids, in the order of that list.
+`order_by_columns` sorts the matches by one or more columns and returns one page of them. It uses a heap (`best.pyx`)
+if the page ends early in the order, and a merge sort of all matches otherwise.
+"""
 
 from cpython.buffer cimport PyBuffer_IsContiguous
 from cpython.bytearray cimport PyByteArray_AS_STRING
@@ -14,7 +19,7 @@ from pynori_core.index cimport (
 )
 
 cdef enum:
-    UNLOCKED_FROM = 4096               # entries; fewer are sorted sooner than the interpreter's lock comes back
+    UNLOCKED_FROM = 4096               # Fewer entries are sorted in less time than it takes to get the GIL back.
     HEAP_ONE_IN = 8                    # for a page that ends later, merging all entries is faster than a heap
 
 
@@ -142,7 +147,7 @@ cdef void order_all(Best* best, const double* keys, size_t count) noexcept nogil
             right = middle
             for index in range(left, end):
                 from_right = left == middle or (right < end and best_before(best, source[right], source[left]))
-                target[index] = source[left + from_right * (right - left)]  # no branch, which would be a toss-up
+                target[index] = source[left + from_right * (right - left)]  # a branch would be mispredicted
                 right += from_right
                 left += 1 - from_right
         source, target = target, source

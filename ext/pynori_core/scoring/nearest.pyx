@@ -1,8 +1,15 @@
-"""Finds the vectors of an index's field that are most like a question.
+"""Finds the vectors in a field of an index that are most similar to a query vector, the *question*.
 
-It reads the lists of sketches, the one with the nearest centre first. Where a sketch says that its entry could be among
-the best so far, the entry's record is compared in full. So the result is exact for the lists that were read, and a
-sketch of a vector that was replaced or deleted costs a look and no more.
+Each index entry has a *record*, which holds its vectors in full and its *term*, a number by which the result names
+it. Each vector also has a *sketch*, a rounded copy that gives an upper bound of its similarity (*likeness*, see
+`vectors.pyx`). Sketches are clustered into *lists*. Each list has a *centre* and is stored in blocks.
+
+The search reads the list with the nearest centre first, and begins no further list once it has compared
+`sketches_max` sketches. If the bound of a sketch shows that its entry could be among the best so far, the entry's
+record is compared in full. So the result is exact for the lists that were read, and the stale sketch of a vector
+that was replaced or deleted costs only a lookup.
+
+A search may be restricted to the entries in `within`. If those are few, their records are compared directly.
 """
 
 from libc.math cimport NAN
@@ -319,7 +326,7 @@ cdef int search_record(Search* search, uint64_t entry) noexcept nogil:
 
 
 cdef uint64_t* search_place(Search* search, uint64_t term) noexcept nogil:
-    """Where a term stands among those that were taken, or the free place for it."""
+    """Return the term's slot in the hash table `taken`, or the empty slot where it belongs."""
     cdef size_t index = term % search.taken_capacity
     while search.taken[index] and search.taken[index] != term:
         index = (index + 1) % search.taken_capacity

@@ -1,6 +1,7 @@
-"""The loops of `moreLikeThis()`: collect the texts of its source, and choose the words that tell most about it.
+"""The inner loops of `moreLikeThis()`: collect the strings of the source document and choose its best words.
 
-pynori/queries/match/more_like_this.py says what makes a word telling.
+A word is *telling* if it is frequent in the source and rare in the index (TF-IDF). Its *spread* is the number of
+index entries that have it. pynori/queries/match/more_like_this.py describes the rules.
 """
 
 cimport cython

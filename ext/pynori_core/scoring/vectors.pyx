@@ -1,8 +1,14 @@
-"""The arithmetic of vectors: how they are stored, how alike two are, and the sketches that bound their likeness.
+"""Vector arithmetic: packing vectors for storage, their similarity, and the sketches that bound it.
 
-A sketch is a vector of length 1 rounded to 8 bits a number, with the length of what the rounding lost. The product of a
-question and a sketch, plus that loss, is never below the true cosine. The sketch of bits is the bits.
-pynori/vectors/FORMAT.md has the bytes.
+A vector is stored with 32 bits, 8 bits or 1 bit for each number. The *likeness* of two vectors is their cosine, or
+for vectors of bits the share of equal bits. The *question* is the vector that a query searches for.
+
+A *sketch* is a vector that was scaled to length 1 and rounded to 8 bits a number, its *codes*. Its *loss* is the
+length of the rounding error. The dot product of a question and a sketch, plus the loss, is never below the true
+cosine. So a search can rule most vectors out without reading them. The codes of a vector of bits are the bits
+themselves.
+
+pynori/vectors/FORMAT.md describes the bytes.
 """
 
 cimport cython

@@ -1,12 +1,16 @@
-"""One budget of memory for the page images of all environments of a process.
+"""Divides one memory budget among the page images of all environments in a process.
 
-An environment's *allowance* is two thirds of what the others leave. So a lone writer gets most of the budget, several
-settle at equal shares, and some is always left for one that begins. At half of its allowance an environment starts a
-checkpoint; beyond all of it the writer waits. A transaction that has begun takes what it needs.
+A *page image* is a changed page that is kept in memory until a checkpoint has written it to the data file. An
+environment's *allowance* is two thirds of what the other environments leave of the budget. So a lone writer gets
+most of the budget, several writers settle at equal shares, and some is always left for a newcomer. At half of its
+allowance an environment starts a checkpoint. Above its allowance the next write transaction waits, but a transaction
+that has already begun takes what it needs.
 
-Decrypted pages (`window.pyx`) take up to half of the budget. Log-structured stores charge their memory to it.
+Decrypted pages (`window.pyx`) take up to half of the budget, and log-structured stores charge their memory to it. If
+no budget is set, or an environment was opened with its own limit, only its `scratch_bytes_max` applies.
 
-Without a budget, and with a limit of its own, an environment has `scratch_bytes_max` alone.
+Every `Env` is allocated as a `Member`, which links it into the list of open environments and holds the fields that
+are private to this extension module.
 """
 
 from libc.stdint cimport UINT64_MAX, int64_t, uint32_t, uint64_t
@@ -120,9 +124,9 @@ cdef void budget_trim(Env* env) noexcept nogil:
 
 
 cdef void budget_give_back(Env* env, uint64_t keep_bytes) noexcept nogil:
-    """Gives back what a checkpoint has freed, unless a writer is at work. For whoever set checkpoint_running.
+    """Release the memory that a checkpoint has freed, unless a write transaction is open.
 
-    keep_bytes: free memory of each buffer size that stays.
+    The caller has set `checkpoint_running`. `keep_bytes` of free memory stay for each buffer size.
     """
     cdef bint is_free
     mutex_lock(&env.mutex)
@@ -167,7 +171,7 @@ cdef void budget_leave(Env* env) noexcept nogil:
 
 
 cdef void budget_forget_members(void* argument) noexcept nogil:
-    """After a fork: the child can neither use nor close what its parent has opened."""
+    """Empty the list after a fork, because the child can neither use nor close its parent's environments."""
     global members
     members = NULL
     atomic_store64(&process_reserved_bytes, 0)

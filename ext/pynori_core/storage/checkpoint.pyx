@@ -1,11 +1,18 @@
-"""The steps of a checkpoint, in the order that the crash argument of FORMAT.md needs.
+"""Writes committed pages to the data file, so that their memory and their journals can be reused.
 
-1. between two commits: note L, the place in the journal and the chain there, and raise whole_limit;
-2. wait for readers older than L;
-3. write the newest version <= L of every dirty page, in page order; sync; read back the catalog and the roots;
-4. write both copies of the header, one after the other; sync and read back each;
-5. let slots point to the map again, retire the versions, recycle journals.
-Only after 4 may anything be forgotten. While commits go on, step 3 syncs in steps, so that they wait less (`pace.pyx`).
+The steps are in the order that the crash argument in FORMAT.md requires. L is the last published transaction.
+
+- Step 1, between two commits: note L, the offset in the journal and the hash chain there. Raise `whole_limit` to L, so
+  that the next change of any page is logged as a whole image.
+- Step 2: wait for readers older than L, which may be reading the pages that are about to be overwritten.
+- Step 3: write the newest version <= L of every dirty page, in page order. Sync. Read back the catalog and the roots.
+- Step 4: write both copies of the header, one after the other. Sync each and read it back.
+- Step 5: point the pages' slots at the mapped file again, retire the versions (`scratch.pxd`), and recycle journals.
+
+No version or journal may be discarded before step 4 is complete. While commits go on, step 3 syncs in small
+portions, so that they wait less (`pace.pyx`).
+
+After a failed sync the environment is *poisoned*: it refuses all further writes (`env_poison`).
 """
 
 from libc.errno cimport EIDRM
@@ -102,7 +109,7 @@ cdef PageVersion* version_at(Env* env, uint64_t page, uint64_t limit) noexcept n
 
 
 cdef bint batch_add(Env* env, PageBatch* batch, PageVersion* version) noexcept nogil:
-    """True: the batch is full."""
+    """Add a version to the batch, and return whether the batch is now full."""
     cdef const PageHeader* header = <const PageHeader*>version.data
     cdef PagerWrite* write = &batch.writes[batch.count]
     write.page = version.page
@@ -131,7 +138,7 @@ cdef int batch_write(Env* env, PageBatch* batch, ErrorDetail* error) noexcept no
 
 
 cdef int sync_step(Env* env, ErrorDetail* error) noexcept nogil:
-    """A failure is final, as that of the last sync is: pages that count as written may be lost."""
+    """Sync the data file. A failure poisons the environment, because pages marked as written may be lost."""
     cdef int result = pager_sync(&env.pager, error)
     if result != OK:
         env_poison(env, error)
@@ -184,7 +191,7 @@ cdef void release_flushed(Env* env, uint64_t limit) noexcept nogil:
 
 
 cdef ReaderSlot* begin(Env* env, FileHeader* header, uint64_t* epoch) noexcept nogil:
-    """Stand between two commits and note where that is. From here on the checkpoint counts as a reader."""
+    """Fill in the new header between two commits, and register the checkpoint as a reader of that snapshot."""
     cdef ReaderSlot* reader
     journal_acquire(env)
     mutex_lock(&env.mutex)
@@ -244,7 +251,7 @@ cdef int read_back(Env* env, uint64_t page, uint64_t limit, const uint8_t** imag
 
 
 cdef int read_back_roots(Env* env, uint64_t limit, ErrorDetail* error) noexcept nogil:
-    """The catalog and the root of each tree: a page whose write was lost verifies, and only its reader could tell."""
+    """Read back the catalog and each root. A lost write leaves an old page whose checksum is still valid."""
     cdef const uint8_t* catalog
     cdef const uint8_t* root
     cdef uint64_t page = PAGE_CATALOG

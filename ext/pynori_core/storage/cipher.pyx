@@ -1,4 +1,9 @@
-"""libsodium's functions by address, the derivation of keys, sealing and unsealing in place."""
+"""Encrypts and decrypts buffers in place, and derives the keys of an environment.
+
+The engine is not linked to libsodium. Python passes the addresses of its functions to `cipher_install`. To *seal* a
+buffer is to encrypt and authenticate it with XChaCha20-Poly1305, and the `Seal` is the resulting nonce and tag. The
+user's key encrypts nothing itself: `cipher_derive` makes one key from it for each environment and `KeyPurpose`.
+"""
 
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcpy
@@ -44,7 +49,7 @@ cdef bytes cipher_secret(object key):
 
 
 cdef Cipher* cipher_make(const uint8_t* key) noexcept nogil:
-    """NULL: no memory. `cipher_derive` must follow."""
+    """Copy a key into locked memory, or return NULL if there is none. Call `cipher_derive` before using it."""
     cdef Cipher* cipher = <Cipher*>memory_take(sizeof(Cipher), 0)
     if cipher != NULL:
         memory_conceal(cipher, sizeof(Cipher))
@@ -77,5 +82,5 @@ cdef void cipher_seal(const Cipher* cipher, int purpose, uint8_t* data, uint64_t
 
 cdef bint cipher_unseal(const Cipher* cipher, int purpose, uint8_t* data, uint64_t size, const void* bound,
                         uint64_t bound_size, const Seal* given) noexcept nogil:
-    """False: it is not what was sealed, and `data` holds nothing of use."""
+    """Decrypt in place. Return False if authentication fails, in which case `data` is unusable."""
     return sodium.decrypt(data, NULL, data, size, given.tag, bound, bound_size, given.nonce, cipher.keys[purpose]) == 0

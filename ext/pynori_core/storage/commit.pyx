@@ -1,8 +1,15 @@
-"""The life of a commit: the writer's lock, the journal step and its thread, and the checkpoint that follows.
+"""Takes a write transaction from its beginning to durability, and starts checkpoints when they are due.
 
-`env_begin_write` takes the writer's flag; `seal` finishes the transaction, reserves its room in the journal, queues it
-and gives the flag back; the journal step takes queued transactions in order, one at a time, writes, publishes and
-tells. `env_commit` runs the step in the calling thread, `env_seal` leaves it to the journal thread.
+- `env_begin_write` waits until no other write transaction is open, and until page images fit into their memory limit.
+- `seal` finishes the transaction's pages, reserves room for its record in the journal, and queues it. The next write
+  transaction may begin at once. (Sealing a transaction has nothing to do with the seals of encryption.)
+- The *journal step* (`step_locked`) takes one queued transaction at a time, in order. It writes the record, *publishes*
+  the transaction so that new readers see it, and reports the outcome. Whoever has set `journal_busy` runs it.
+
+`env_commit` runs the journal step in the calling thread. `env_seal` leaves it to the journal thread and returns.
+
+A *visitor* is a thread inside a call that may wait. Closing the environment waits until all visitors have left. A
+failure of the journal step *poisons* the environment, which then refuses all writes.
 """
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
@@ -23,7 +30,7 @@ cdef enum:
 # Writing.
 
 cdef void collect(Env* env) noexcept nogil:
-    """Versions that nobody sees go, however long a snapshot is open; next time when a good deal has come together."""
+    """Free the page versions that no open snapshot sees, and set the memory use at which to do so again."""
     cdef uint64_t used
     scratch_collect(&env.scratch, atomic_load64(&env.published_txn))
     used = atomic_load64(&env.scratch.used_bytes)
@@ -70,7 +77,7 @@ cdef int wait_for_scratch(Env* env, ErrorDetail* error) noexcept nogil:
 
 
 cdef uint64_t oldest_reader(Env* env, uint64_t* txn_id) noexcept nogil:
-    """The epoch of the oldest read transaction, 0: there is none; the checkpoint's registration is none."""
+    """Return the epoch of the oldest read transaction, or 0 if there is none. The checkpoint does not count."""
     cdef uint64_t epoch
     mutex_lock(&env.mutex)
     epoch = scratch_oldest_reader(&env.scratch, env.checkpoint_reader, txn_id)
@@ -162,12 +169,12 @@ cdef void env_abort(Txn* txn) noexcept nogil:
 
 
 cdef inline uint64_t log_pages(uint64_t log_size) noexcept nogil:
-    """So many pages take as much room in a record."""
+    """Return the number of pages that take as much room in a record as this piece of the stores' log."""
     return (log_size + PAGE_SIZE - 1) >> PAGE_SHIFT
 
 
 cdef int seal_room(Txn* txn, uint64_t pages, SealedTxn* sealed) noexcept nogil:
-    """Room in the journal; from here on only a failing disk can keep the transaction from becoming durable."""
+    """Reserve room in the journal. After that, only a failing disk can keep the transaction from being durable."""
     cdef Env* env = <Env*>txn.env
     cdef int result
     sealed.bound_bytes = record_bound(pages + log_pages(sealed.log_size))
@@ -182,7 +189,7 @@ cdef int seal_room(Txn* txn, uint64_t pages, SealedTxn* sealed) noexcept nogil:
 
 
 cdef int seal(Txn* txn, SealedTxn* sealed) noexcept nogil:
-    """Ends the executing half and queues the rest; on failure the transaction is undone and txn.error says why."""
+    """End the transaction and queue it for the journal step. On failure, undo it and set `txn.error`."""
     cdef Env* env = <Env*>txn.env
     cdef SealedTxn* entry
     cdef uint64_t pages = 0
@@ -301,8 +308,10 @@ cdef int env_flush(Env* env, ErrorDetail* error) noexcept nogil:
 # The journal step.
 
 cdef void publish(Env* env, SealedTxn* sealed) noexcept nogil:
-    """From the release store on, new readers see the transaction; what it superseded is retired in the epoch after
-    it."""
+    """Make the transaction visible to new readers, and retire the page versions that it has superseded.
+
+    The store to `published_txn` makes it visible. The old versions are retired in the epoch that begins after that.
+    """
     cdef PageVersion* version = sealed.first
     cdef PageVersion* first = NULL
     cdef PageVersion* last = NULL
@@ -440,7 +449,7 @@ cdef void* journal_thread_main(void* argument) noexcept nogil:
 
 
 cdef int journal_thread_ensure(Env* env, ErrorDetail* error) noexcept nogil:
-    """Called by the writer: the thread does not end as long as there is one."""
+    """Start the journal thread unless it is running. Only the writer calls this, and the thread outlasts it."""
     cdef int result = 0
     mutex_lock(&env.mutex)
     if not env.journal_thread_running:
@@ -476,7 +485,7 @@ cdef void checkpoint_end(Env* env, const ErrorDetail* error) noexcept nogil:
 
 
 cdef void checkpoint_start(Env* env) noexcept nogil:
-    """In a thread of its own, unless one is running. When no thread can be had, the next commit tries again."""
+    """Start a checkpoint in a new thread unless one is running. If that fails, the next commit tries again."""
     mutex_lock(&env.mutex)
     if not env.checkpoint_running and not env.closing and may_checkpoint(env):
         if env.checkpoint_thread_started:

@@ -1,10 +1,11 @@
-"""Second copies of decrypted pages that leave memory while a transaction may still point into them.
+"""Keeps spare copies of decrypted pages that are evicted while a transaction may still point into them.
 
-A reader in the middle of a page cannot be told that the page is lost. So when the data file fails to give the page a
-second time, it comes from here. The copies are sealed, and lie in a ring of files without names.
+An evicted page is normally decrypted from the data file again when a reader touches it (`window.pyx`). That happens
+in a signal handler, which cannot return an error to the reader. So if the data file fails to deliver the page a
+second time, it is taken from here. The copies are encrypted, and are stored in a ring of anonymous files.
 
-They belong to a window (`window.pyx`), whose mutex guards them. Its signal handler calls these functions, so they must
-not use `malloc`.
+The copies belong to a window, whose mutex guards them. Its signal handler calls these functions, so they must not
+use `malloc`.
 """
 
 from libc.stdint cimport uint8_t, uint64_t
@@ -40,7 +41,7 @@ cdef bint relay_page(Relay relay, uint8_t* target, uint8_t* source) noexcept nog
 
 
 cdef bint copies_add(PageCopies* copies, Relay relay, uint64_t page, uint8_t* plain) noexcept nogil:
-    """`plain` is sealed afterwards. False: the disk does not take it."""
+    """Store a copy of a page, encrypting `plain` in place. Return False if it cannot be stored."""
     cdef CopyFile** file = &copies.files[copies.count // COPIES_PER_FILE % COPY_FILES_MAX]
     cdef uint64_t index = copies.count % COPIES_PER_FILE
     if file[0] == NULL:
@@ -62,7 +63,7 @@ cdef bint copies_add(PageCopies* copies, Relay relay, uint64_t page, uint8_t* pl
 
 
 cdef bint copies_find(const PageCopies* copies, Relay relay, uint64_t page, uint8_t* plain) noexcept nogil:
-    """The latest copy of a page."""
+    """Decrypt the latest copy of a page into `plain`. Return False if there is no intact one."""
     cdef uint64_t number = copies.count
     cdef const CopyFile* file
     while number > 0 and copies.count - number < COPIES_PER_FILE * COPY_FILES_MAX:

@@ -1,7 +1,14 @@
-"""The real disk behind the seam of `disk.pxd`, and the files that it shares with the memory disk.
+"""Implements the `Disk` interface of `disk.pxd` on a real directory.
 
-It works relative to a directory descriptor, so that the directory may be renamed while it is open. Writes loop over
-short counts and interruptions; a failed sync is never asked for again.
+The `file_*` functions work on descriptors and are shared with the memory disk. Names are resolved relative to a
+directory descriptor, so the directory may be renamed while it is open. Writes are repeated after short counts and
+interruptions, but a failed sync is never retried.
+
+A new environment is *unsettled* until it is complete. It is built in a directory named `.creating-<name>`, which
+`real_settle` renames. If an empty directory already exists, the environment is created *in place*, and only its data
+file has a temporary name. Either way, a crash never leaves half an environment under the final name.
+
+Journals may be in another directory. Then the link `journals` leads there, and the link `database` leads back.
 """
 
 import os
@@ -508,7 +515,7 @@ cdef int path_list(int start, const char* path, DiskListCallback callback, void*
 
 
 cdef int temporary_path(const char* path, char* target) noexcept nogil:
-    """A hidden name beside the path. Whatever has that name is removed, and no database can have it."""
+    """Write the temporary name of a new directory. No database can have it, so its contents may be removed."""
     cdef const char* slash = strrchr(path, c"/")
     cdef int start = 0 if slash == NULL else <int>(slash + 1 - path)
     cdef int size = snprintf(target, PATH_MAX_BYTES, "%.*s.creating-%s", start, path, path + start)
@@ -660,7 +667,7 @@ cdef void note_entry(void* kinds, const char* name) noexcept nogil:
 
 
 cdef bint path_vacant(const char* path) noexcept nogil:
-    """A journal without the unsettled data file is somebody's data."""
+    """Whether an environment may be created here. A journal without `data.creating` is somebody's data."""
     cdef int kinds = 0
     return path_list(AT_FDCWD, path, note_entry, &kinds) == 0 and not kinds & ENTRY_OTHER and kinds != ENTRY_JOURNAL
 

@@ -1,4 +1,4 @@
-"""A disk as Python sees it."""
+"""Wraps a `Disk` (`disk.pxd`) for Python, which can list and read its files or open an environment on it."""
 
 from pynori_core.base cimport error_clear, raise_error
 

@@ -1,4 +1,12 @@
-"""An environment is made, opened and closed; readers begin and end in it."""
+"""Creates, opens and closes an environment, and begins and ends its read transactions.
+
+An *environment* is one directory with a data file, journals and a lock. Opening it takes the lock, loads the file
+header, maps the data file and replays the journals (`recovery.pyx`). Closing it waits for queued commits and runs a
+last checkpoint.
+
+A read transaction takes no lock. It registers in `scratch.pyx`, so that the page versions it needs are kept, and
+notes the last published transaction as its snapshot. Write transactions are in `commit.pyx`.
+"""
 
 from libc.errno cimport EAGAIN
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -19,7 +27,7 @@ cdef enum:
 # Opening and closing.
 
 cdef void release(Env* env) noexcept nogil:
-    """Everything that was opened so far; for a half-open environment too."""
+    """Close and free whatever has been opened so far. The environment may be only half open."""
     cdef ErrorDetail ignored
     error_clear(&ignored)
     budget_leave(env)
@@ -49,7 +57,7 @@ cdef void refuse_in_child(void* argument) noexcept nogil:
 
 
 cdef bint is_anothers(const Env* env, ErrorDetail* error) noexcept nogil:
-    """In a child: threads may hold its locks that are not there, so it is looked at before they are."""
+    """Whether the environment was inherited by a fork. Check this first: its locks may be held by absent threads."""
     if env.forked:
         error_set(error, E_CLOSED, "the environment was opened before a fork, by the parent of this process")
     return env.forked
@@ -221,7 +229,7 @@ cdef int env_open(const char* directory, const EnvOptions* options, Env** env, E
 
 
 cdef int check_header(Env* env, ErrorDetail* error) noexcept nogil:
-    """The length that the header promises is there before anything is mapped."""
+    """Check that this build may use the file, and that it is as long as its header says, before it is mapped."""
     if env.header.features_read_only != 0 and not env.read_only:
         error_set(error, E_VERSION, "data.pynori uses features 0x%x, with which this build may only read it",
                   env.header.features_read_only)
@@ -235,7 +243,7 @@ cdef int check_header(Env* env, ErrorDetail* error) noexcept nogil:
 
 
 cdef int set_state(Env* env, ErrorDetail* error) noexcept nogil:
-    """After creation or recovery: everything that the writer and the journal step start from."""
+    """Initialize the state of the writer and the journal step after creation or recovery, and count free pages."""
     cdef Txn txn
     cdef const uint8_t* page
     cdef uint64_t index, end
@@ -301,7 +309,7 @@ cdef int env_close(Env* env, ErrorDetail* error) noexcept nogil:
 
 
 cdef int close_begin(Env* env, ErrorDetail* error) noexcept nogil:
-    """From here on nobody begins anything; what was sealed gets written."""
+    """Refuse new transactions and wait for the queued ones. Return E_BUSY if something is still open."""
     cdef int result = OK
     mutex_lock(&env.mutex)
     if env.closing:
@@ -330,14 +338,14 @@ cdef int close_begin(Env* env, ErrorDetail* error) noexcept nogil:
 
 
 cdef uint32_t readers(Env* env) noexcept nogil:
-    """Read transactions; the checkpoint's own registration is none. Called with the mutex held."""
+    """Count the read transactions, without the checkpoint's own registration. The mutex is held."""
     return scratch_readers(&env.scratch) - (env.checkpoint_reader != NULL)
 
 
 # Reading.
 
 cdef inline void clear_fast(ErrorDetail* error) noexcept nogil:
-    """What a reader of the detail looks at; the whole struct is more than a cache line or two."""
+    """Clear only the fields that callers inspect, because the whole struct spans several cache lines."""
     error.code = OK
     error.errno_ = 0
     error.offset = 0

@@ -1,4 +1,9 @@
-"""Environments, transactions and sealed commits as Python objects."""
+"""The Python classes for an environment, its transactions, and commits that are not durable yet.
+
+They are thin wrappers of the functions in `env.pyx`, `commit.pyx` and `txn.pyx`, and turn error codes into
+exceptions. A method of `Environment` counts itself as a *user* between `enter` and `leave`, so that `close` in
+another thread does not free the environment under it.
+"""
 
 import importlib
 import os
@@ -21,7 +26,7 @@ cdef enum:
 cdef object fill_options(EnvOptions* options, bint in_memory, bint read_only, uint64_t accept_loss_after,
                          object allow_filesystem, uint64_t scratch_bytes_max, uint64_t checkpoint_bytes,
                          uint64_t spill_bytes_max, object directory):
-    """Returns what must stay alive as long as the options are used."""
+    """Fill in the options. Return the object that they point into, which the caller must keep alive."""
     cdef bytes name = allow_filesystem.encode() if allow_filesystem else b""
     memset(options, 0, sizeof(EnvOptions))
     options.in_memory = in_memory
@@ -108,7 +113,7 @@ cdef class Environment:
         self.close()
 
     cdef Env* enter(self) except NULL:
-        """The environment, kept open until leave."""
+        """Return the environment and keep it open until `leave`. Raise if it is closed."""
         cdef Env* env
         cdef ErrorDetail error
         atomic_add32(&self.users, 1)

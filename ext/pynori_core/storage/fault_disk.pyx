@@ -1,8 +1,10 @@
-"""A disk that fails on command: the real or the memory disk, with one operation, or one call of any, out of order.
+"""A disk for tests that fails on command. It wraps the real disk or the memory disk.
 
-For tests of what the engine promises when the world fails. Everything else goes straight to the disk below. A call
-that fails did nothing below, except: a write may leave its first bytes (`part`), and a sync, or what makes a durable
-write durable, fails after the bytes were written. A call may also be slow (`stall`).
+Each kind of operation has a `Plan`, which counts its calls and says which of them fails or is slow (`stall`). The
+plan of the operation `any` applies to all calls. Every other call goes straight to the wrapped disk, `below`.
+
+A failing call has no effect on the wrapped disk, with these exceptions. A write may leave its first bytes (`part`).
+A sync, including the implicit sync of a durable write, fails after the bytes were written. A close still closes.
 """
 
 import errno as errno_names

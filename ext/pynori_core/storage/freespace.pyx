@@ -1,4 +1,8 @@
-"""Finding, setting and counting bits, a word at a time."""
+"""Finds, sets and counts bits in the free-space bitmaps, 64 at a time.
+
+Each bit stands for one page of the data file, and is set if the page is in use. `freespace.pxd` describes the layout
+and the functions. The allocator that calls them is in `txn.pyx`.
+"""
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 

@@ -1,4 +1,13 @@
-"""Files of the journal: creating, filling, chaining, rolling over, recycling, and reading back."""
+"""Creates, appends to, recycles and reads the journal files, which are the write-ahead log of an environment.
+
+Each commit appends one record (`record.pyx`). A record names the hash of the one before it, which forms the *chain*
+that recovery follows. Files are filled with zeros in advance, so that a commit changes no file system metadata.
+
+Records go to the *current* journal. `journal_prepare` reserves room for a record before its transaction is queued,
+and creates the *following* journal if the current one may be too full. `roll` then ends the current journal with a
+marker record and switches to the following one. A full journal is *finished*, and is kept until a checkpoint makes
+it unnecessary. After that it is deleted, or kept as a *spare* that is renamed when a new journal is needed.
+"""
 
 from libc.errno cimport EEXIST, ENOENT, ENOMEM
 from libc.stdint cimport uint8_t, uint64_t
@@ -213,7 +222,7 @@ cdef int journal_resume(Journal* journal, uint64_t number, uint64_t offset, uint
 
 
 cdef void journal_add_spare(Journal* journal, uint64_t number, uint64_t size_bytes) noexcept nogil:
-    """Keeps the largest ones, smallest first in the list; the rest is deleted."""
+    """Add a spare to the list, which is sorted by size. If there are too many, delete the smallest."""
     cdef char name[DISK_NAME_MAX]
     cdef JournalFile* entry = <JournalFile*>calloc(1, sizeof(JournalFile))
     cdef JournalFile* dropped = NULL
@@ -250,7 +259,7 @@ cdef inline uint64_t room(const JournalFile* file, uint64_t offset) noexcept nog
 
 
 cdef inline uint64_t smallest(uint64_t reserved) noexcept nogil:
-    """Size of a journal that just holds what is promised."""
+    """Return the size of the smallest journal that holds the reserved bytes."""
     return reserved + SECTOR_SIZE if reserved + SECTOR_SIZE > JOURNAL_BYTES_FIRST else JOURNAL_BYTES_FIRST
 
 
@@ -263,7 +272,7 @@ cdef inline uint64_t next_size(const Journal* journal, uint64_t reserved) noexce
 
 
 cdef int journal_prepare(Journal* journal, uint64_t bytes_max, ErrorDetail* error) noexcept nogil:
-    """E_BUSY: only when nothing is on its way to the journal can this be promised; flush and ask again."""
+    """Reserve room for a record. After E_BUSY, the caller must wait for the queued commits and try again."""
     cdef JournalFile* made
     cdef uint64_t reserved, number, size_bytes
     mutex_lock(&journal.mutex)

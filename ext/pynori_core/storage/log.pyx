@@ -1,4 +1,10 @@
-"""The stores' log: pieces are committed like pages, and read back from the journals that were kept for them."""
+"""Writes and replays the write-ahead log of the log-structured stores, inside the environment's journal.
+
+A *piece* of the log is committed like a transaction, but its record holds the given bytes in place of pages. Each
+piece has a growing *position*. The stores *release* the log up to a position when they no longer need it. Until then
+its journals are kept, even across checkpoints (`log_journals.pyx`), and `env_log_replay` reads the pieces back after
+a restart.
+"""
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
@@ -123,7 +129,7 @@ cdef bint log_continues(const LogReplay* replay, const RecordHeader* header) noe
 
 
 cdef int log_next_header(LogReplay* replay, RecordHeader* header, ErrorDetail* error) noexcept nogil:
-    """A recovery ends a journal without a mark, so the chain may go on at the start of any later one."""
+    """Read the next header. Recovery ends a journal without a marker, so the starts of later ones are tried too."""
     cdef uint64_t first = replay.reader.number
     cdef uint64_t offset = replay.offset
     cdef uint64_t number = first

@@ -1,4 +1,9 @@
-"""Which journals the stores' log still needs."""
+"""Tracks which journals still hold pieces of the log of the log-structured stores (`log.pyx`).
+
+Each journal remembers the transaction of its first piece and the position of its last. It is needed until the log is
+released up to that position. A checkpoint records the oldest needed journal in the file header, and recycles only
+the journals before it.
+"""
 
 from libc.errno cimport ENOMEM
 from libc.stdint cimport UINT64_MAX, uint64_t
@@ -8,7 +13,7 @@ from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, OK, ErrorDetail, error_cle
 
 
 cdef void log_note(Journal* journal, uint64_t txn_id, uint64_t position) noexcept nogil:
-    """The current journal has got a piece."""
+    """Record that a piece of the log was appended to the current journal."""
     mutex_lock(&journal.mutex)
     journal.current.log_txn = journal.current.log_txn or txn_id
     journal.current.log_position = position
@@ -20,7 +25,7 @@ cdef inline bint log_needs(const Journal* journal, const JournalFile* entry) noe
 
 
 cdef (uint64_t, uint64_t) log_oldest(Journal* journal) noexcept nogil:
-    """FileHeader.log_journal and log_txn."""
+    """Return the oldest needed journal and the transaction of its first piece, or (0, 0), for the file header."""
     cdef (uint64_t, uint64_t) oldest = (0, 0)
     cdef JournalFile* entry
     mutex_lock(&journal.mutex)

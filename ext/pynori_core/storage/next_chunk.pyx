@@ -1,7 +1,8 @@
-"""One chunk of memory that another processor faults in while a writer fills the one before.
+"""Prepares the next chunk of scratch memory in a background thread, while a writer fills the current one.
 
-Fresh memory takes a quarter of the time of a writer whose pages grow fast. The process holds at most one such chunk,
-for whichever environment grows next. Nobody waits for it: a writer that comes too early gets its memory as usual.
+Page faults in fresh memory take a quarter of the time of a writer that adds pages quickly, so another processor
+takes those faults in advance. The process holds at most one prepared chunk, for whichever environment grows next.
+Nobody waits for it: a writer that comes too early allocates its memory as usual.
 """
 
 from libc.stdint cimport uint8_t
@@ -24,7 +25,7 @@ cdef void* next_chunk = NULL       # atomic
 
 
 cdef void* chunk_memory(size_t size_bytes) noexcept nogil:
-    """Zeroed and populated; NULL: there is none."""
+    """Return zeroed memory that is already faulted in, or NULL. After a large chunk, start preparing the next."""
     cdef void* memory = next_chunk_take() if size_bytes == CHUNK_BYTES_MAX else NULL
     cdef Thread thread
     if size_bytes >= CHUNK_BYTES_MAX // 2 and compare_swap_pointer(&next_chunk, NULL, <void*>CHUNK_ON_ITS_WAY):
@@ -39,7 +40,7 @@ cdef void* next_chunk_take() noexcept nogil:
 
 
 cdef void* next_chunk_make(void* argument) noexcept nogil:
-    """By touching it: populating in one call would keep other threads from mapping memory meanwhile."""
+    """Fault a chunk in page by page. Populating it in one call would block other threads that map memory."""
     cdef uint8_t* memory = <uint8_t*>memory_take(CHUNK_BYTES_MAX, 0)
     cdef size_t index
     detach_this_thread()

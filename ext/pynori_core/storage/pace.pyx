@@ -1,10 +1,12 @@
-"""Says whether long writes leave room on the disk for commits.
+"""Decides whether long writes are split into small steps, so that commits get their turn at the disk.
 
-A commit waits for everything that the disk has been given before it. So while the disk is shared, checkpoints, placed
-pages and new journals sync in small steps, and a large record takes no second processor. That takes longer, and a
-database that is alone does not pay for it.
+A commit waits for everything that was sent to the disk before it. The disk counts as *shared* between databases for
+the time given to `share_disk`. While it is, checkpoints, directly written pages (`placing.pyx`) and new journals
+sync in small steps, and a large record is not encoded on a second processor. That takes longer, so a database that
+is alone does not do it.
 
-Checkpoints and the records of indexes also take small steps beside a stream of small commits, from any database.
+Checkpoints and the journal records of indexes also take small steps during a *stream*, that is, while small commits
+from any database follow each other closely.
 """
 
 from libc.stdint cimport uint64_t

@@ -1,4 +1,14 @@
-"""Map, growth, verification and headers of the data file."""
+"""Maps, grows, reads, verifies and writes the data file, including its two headers.
+
+Readers use pages through a read-only memory map. Before its first use, a page is read through the file descriptor
+and its checksum is verified, so that a bad sector is an error and not a signal. A *run* is a sequence of pages that
+holds one large value, and has one header and one checksum. Its inner pages are called *raw*.
+
+The file header has two copies. They are written one after the other, so a crash always leaves one intact.
+
+An encrypted file is not mapped. Its pages are *sealed* (encrypted) as they are written, with their nonces and tags
+in a separate file (`seals.pyx`). Readers see them through a *window* of decrypted pages (`window.pyx`).
+"""
 
 from libc.errno cimport EIO, ENODATA, ENOMEM, errno
 from libc.stdlib cimport calloc, free, malloc
@@ -288,7 +298,7 @@ cdef int pager_open_seals(Pager* pager, int flags, ErrorDetail* error) noexcept 
 
 
 cdef int pager_store_seals(Pager* pager, ErrorDetail* error) noexcept nogil:
-    """From here on the pages that were written can be read."""
+    """Store the pending seals. Encrypted pages that were written cannot be read back before this."""
     return OK if pager.seals == NULL else seals_store(<Seals*>pager.seals, error)
 
 
@@ -377,7 +387,7 @@ cdef uint64_t pager_oldest_time(void* pager) noexcept nogil:
 
 
 cdef void pager_transaction_begins(Pager* pager, uint64_t* time) noexcept nogil:
-    """time: where the transaction notes that of the window, until it ends."""
+    """Store the window's clock in `time`, the transaction's field that tells the window which pages it may hold."""
     if pager.window != NULL:
         windows_keep_handler()
         atomic_store64(time, window_time(<PageWindow*>pager.window))
@@ -390,12 +400,12 @@ cdef inline void pager_transaction_ends(Pager* pager, uint64_t* time) noexcept n
 
 
 cdef inline bint pager_stays_prepared(const Pager* pager, const uint8_t* data) noexcept nogil:
-    """A run in a window is asked for at each use: its later pages may have left it, and may fail to come back."""
+    """Whether the page may be marked as verified. A run in a window may not, as its later pages can be evicted."""
     return pager.window == NULL or not page_traits((<const PageHeader*>data).type).run
 
 
 cdef int pager_lend(Pager* pager, uint64_t page, ErrorDetail* error) noexcept nogil:
-    """As pager_verify, in the window. The hash of a run shows that its pages belong together."""
+    """Decrypt a page or a whole run into the window and verify it. A run's hash shows its pages belong together."""
     cdef const uint8_t* data = window_lend(<PageWindow*>pager.window, page, error)
     cdef PageHeader header
     cdef uint64_t hash, inner
@@ -510,7 +520,7 @@ cdef int pager_write_header(Pager* pager, FileHeader* header, uint64_t which, Er
 
 
 cdef int pager_store_header(Pager* pager, FileHeader* header, ErrorDetail* error) noexcept nogil:
-    """First the older copy, then the other one: at every moment one of them is whole and true."""
+    """Write the older copy of the header and then the other, so that one of them is always intact and valid."""
     cdef int result
     header.sequence += 1
     result = store_copy(pager, header, error)

@@ -1,10 +1,14 @@
-"""Compresses a large payload piece by piece into one LZ4 block, so that its plain form is never in memory as a whole.
+"""Compresses a large journal record piece by piece into one LZ4 block, so it is never in memory uncompressed.
 
-A block is a list of sequences, each some literals and a match; only the last has no match. So blocks join when each
-gives up its last sequence, and the next piece begins with those literals.
+An LZ4 block is a list of *sequences*. Each has a token byte, some literal bytes and a match, except that the last
+has no match. So the blocks of several pieces can be concatenated if each drops its last sequence, and the next piece
+begins with the dropped literals.
 
-A piece is taken only if the block has saved more by then than any rest could add. So the rest always fits.
-Two finished blocks join too: the last literals of one go in front of the first literals of the other.
+Once a piece is compressed, its plain bytes are gone, and the record can no longer be stored uncompressed. So a piece
+is accepted only if the block has by then saved more bytes than any remainder could add. The remainder then always
+fits.
+
+`pieces_join` concatenates two finished blocks, by putting the last literals of one before the first of the other.
 """
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
@@ -83,7 +87,7 @@ cdef uint64_t pieces_join(const Pieces* front, uint64_t front_size, const uint8_
 
 
 cdef const uint8_t* last_sequence(const uint8_t* here, const uint8_t* end, uint64_t* literals) noexcept nogil:
-    """Where it begins in a block that LZ4 has just made, and how many literals it has."""
+    """Find the last sequence of a block that LZ4 has just made, and count its literals."""
     cdef const uint8_t* token
     cdef uint64_t count
     while True:
@@ -99,7 +103,7 @@ cdef const uint8_t* last_sequence(const uint8_t* here, const uint8_t* end, uint6
 
 
 cdef inline uint64_t sequence_length(uint64_t length, const uint8_t** here) noexcept nogil:
-    """A half of a token, with the bytes at `here` that add to it."""
+    """Decode a length from four bits of a token and the extension bytes at `here`, and advance `here`."""
     cdef bint goes_on = length == LENGTH_GOES_ON
     while goes_on:
         length += here[0][0]

@@ -1,10 +1,12 @@
-"""Writes the new pages of a large transaction once: to their place in the data file, and not to the journal.
+"""Writes the new pages of a large transaction directly to the data file, bypassing the journal.
 
-Only a page that was never used qualifies. No snapshot reads it, no checkpoint writes it, and no record has an image of
-it. The file is synced before the record, which makes the pages reachable. A crash in between leaves *orphans*: whole
-pages that are free. Recovery wipes them, so that no salvage takes them for data.
+Such pages are *placed*, and are written once instead of twice. Only a page that was never used qualifies, because no
+snapshot reads it, no checkpoint writes it, and no record has an image of it. The data file is synced before the
+transaction's record is written, which makes the pages reachable. A crash in between leaves *orphans*: free pages
+that look valid. Recovery overwrites them with zeros, so that a salvage cannot mistake them for data.
 
-A transaction is placed only behind a record that a recovery would replay. So a start without records meets no orphan.
+Pages are placed only if the journal already has a record that a recovery would replay. So an opening that finds no
+record need not look for orphans.
 """
 
 from libc.stdint cimport uint8_t, uint64_t
@@ -33,7 +35,7 @@ cdef int place_new_pages(Env* env, const SealedTxn* sealed, ErrorDetail* error) 
     # Seals belong to the checkpoint's thread. An index changes its new pages soon again, and would log them after all.
     if env.pager.cipher != NULL or env.journal.allocates_only:
         return OK
-    # A failed write-back is told once to each descriptor, and the checkpoint must hear of it too.
+    # Open a separate descriptor: a failed write-back is reported once to each, and the checkpoint must see it too.
     if env.disk.open(env.disk, DATA_NAME, 0, &file) != 0:
         return OK
     result = place_versions(env, sealed.first, unused_from, file, error)
@@ -43,12 +45,12 @@ cdef int place_new_pages(Env* env, const SealedTxn* sealed, ErrorDetail* error) 
 
 
 cdef inline bint is_later_bitmap(uint64_t page) noexcept nogil:
-    """The growth of the file makes such a page, far ahead of those in use."""
+    """Whether this is a bitmap page after the first. Growing the file creates it far ahead of the used pages."""
     return page % BITMAP_PAGES == 0
 
 
 cdef inline bint is_placeable(const PageVersion* version, uint64_t unused_from) noexcept nogil:
-    """A run goes one way as a whole."""
+    """Whether the page was never used. A run is judged by its first page, so it is placed or logged as a whole."""
     cdef uint64_t inner = 0 if version.run == NULL else <uint64_t>(version.data - version.run.data) >> PAGE_SHIFT
     return version.data != NULL and version.page - inner >= unused_from and not is_later_bitmap(version.page)
 

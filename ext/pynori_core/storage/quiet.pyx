@@ -1,4 +1,8 @@
-"""Gives the memory of a busy moment back: environments that have fallen quiet get a checkpoint and lose their pools."""
+"""Returns memory to the system after a burst of writes.
+
+`release_quiet_memory` finds the environments that have written little or nothing since its last call, which are
+*quiet*. It checkpoints each and frees its pools of page buffers. Then it trims the heap of the C allocator.
+"""
 
 from libc.stdint cimport uint64_t
 
@@ -59,7 +63,7 @@ def release_quiet_memory():
 
 
 cdef bint is_quiet(Member* member) noexcept nogil:
-    """Whether it holds memory that its writes since the last look do not call for."""
+    """Whether the environment holds far more memory than its writes since the last call need."""
     cdef uint64_t held = atomic_load64(&member.env.scratch.reserved_bytes)
     cdef uint64_t logged = atomic_load64(&member.env.journal_plain_bytes) + atomic_load64(&member.placed_bytes) \
         - member.logged_bytes

@@ -1,4 +1,14 @@
-"""Encoding and decoding of journal records: comparing pages by 64-byte blocks, LZ4 where it saves a sector, hashes."""
+"""Encodes the changed pages of a transaction as one journal record, and decodes records for recovery.
+
+A page is stored as a list of byte ranges. Normally these are the ranges in which it differs from its previous
+version, the *base*. If the page is new, or has no whole image in the journal since the last checkpoint began
+(`whole_limit`), it is logged *whole*: it is compared with zeros instead. A version may carry *notes*, which list the
+only ranges that can have changed. The unused *gap* in the middle of a tree page is skipped.
+
+A large payload is compressed with LZ4 if that saves a sector, and a smaller one only if it is very repetitive. A
+very large record is split into two *shares*, which two threads encode. The header and the payload each have a hash,
+by which recovery detects a torn write.
+"""
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.stdlib cimport abort, free
@@ -176,7 +186,7 @@ cdef void encode_page(PageWriter* writer, PageVersion* version, const uint8_t* b
 
 
 cdef void encode_notes(PageWriter* writer, PageVersion* version, const uint8_t* base) noexcept nogil:
-    """As encode_page, for a version that knows where it may differ from the base: no bounds of the gap are there."""
+    """Encode a page by comparing only its noted ranges, which never include a change to the bounds of the gap."""
     cdef uint32_t index
     for index in range(version.note_count):
         compare_blocks(writer, base, version.notes[index].start, version.notes[index].end)
@@ -251,7 +261,7 @@ cdef Share share_begin(RecordEncoder* encoder, PageVersion* first, PageVersion* 
 
 
 cdef void* share_encode(void* argument) noexcept nogil:
-    """Its entries, compressed when that saves what a disk notices: a sector."""
+    """Encode the pages of a `Share`. Compress them if they are large and that saves at least a sector."""
     cdef Share* share = <Share*>argument
     cdef PageVersion* version = share.first
     cdef PageWriter writer
@@ -269,7 +279,7 @@ cdef void* share_encode(void* argument) noexcept nogil:
 
 
 cdef bint encode_halves(RecordEncoder* encoder, Share* whole) noexcept nogil:
-    """A large record on two processors. False: `whole` is as it was, and has to be encoded in one."""
+    """Encode a large record on two threads. If this returns False, the caller must encode `whole` by itself."""
     cdef PageVersion* version = whole.first
     cdef uint64_t pages = 0
     cdef uint64_t front_pages = 0
@@ -350,7 +360,7 @@ cdef inline uint64_t record_bound_size(const RecordHeader* header) noexcept nogi
 
 
 cdef void record_seal(const Cipher* cipher, RecordHeader* header, uint8_t* payload) noexcept nogil:
-    """For a header that is complete but for its own hash."""
+    """Encrypt the payload and append its seal. The header must be complete except for its own hash."""
     cdef uint64_t size = header.stored_size
     header.flags |= JOURNAL_FLAG_SEALED
     header.stored_size += sizeof(Seal)

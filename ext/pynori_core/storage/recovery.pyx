@@ -1,8 +1,15 @@
-"""Replay, the verdict on the end of the journals, and the durable break behind them.
+"""Replays the journals when an environment is opened, and tells a torn last record from real damage.
 
-A journal is followed as long as each record is whole and continues the chain. Where that ends, everything behind is
-searched for a later record. Then: page images to the data file, sync; zeros over the rest of the last journal; later
-journals away; a new journal; the header. Each step may be cut off and repeated.
+- `follow` starts at the checkpoint that the file header names. It applies records to page images in memory, as long as
+  each is intact and names the hash of the one before it (the *chain*).
+- `judge_tail` searches everything after the end of the chain. If it finds a later transaction, committed data is
+  damaged, and the opening fails unless the caller has accepted the loss. Otherwise the tail is at most a torn write.
+- `make_break` makes the result durable, so that nothing after the end of the chain can ever be replayed. It writes the
+  images to the data file and syncs it, zeroes the rest of the last journal, deletes later journals, starts a new
+  journal, and writes the header last. A crash may interrupt any step, and the next recovery repeats it.
+
+After a clean close there is nothing to replay, and the last journal is simply continued. A read-only opening keeps
+the images in memory and writes nothing.
 """
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
@@ -141,8 +148,10 @@ cdef int open_needed(Recovery* recovery, uint64_t number, ErrorDetail* error) no
 
 
 cdef int check_beginning(Recovery* recovery, ErrorDetail* error) noexcept nogil:
-    """The record before the place where replay begins is the one that the header names (I10): so the journal is the
-    one that was written here last, and not an older, a foreign or an empty one under its name."""
+    """Check that the record before the start of the replay is the one that the file header names (I10).
+
+    This proves that the journal was not replaced by an older, a foreign or an empty one.
+    """
     cdef const RecordHeader* header
     cdef const uint8_t* data
     cdef uint64_t start = recovery.offset
@@ -201,7 +210,7 @@ cdef int refuse_unknown(Recovery* recovery, const RecordHeader* header, ErrorDet
 
 
 cdef int follow(Recovery* recovery, ErrorDetail* error) noexcept nogil:
-    """Leaves `offset` at the first place that no record continues."""
+    """Replay records until the chain ends, and leave `offset` there."""
     cdef RecordHeader header
     cdef const uint8_t* data
     cdef int result
@@ -334,7 +343,7 @@ cdef int replay_page(Recovery* recovery, const RecordHeader* header, const Recor
 
 
 cdef PageVersion* place_version(Env* env, uint64_t txn_id, uint64_t page) noexcept nogil:
-    """A version for the page without data, in its slot."""
+    """Return the version in the page's slot, created or emptied so that it has no data. NULL means no memory."""
     cdef void** slot = scratch_slot(&env.scratch, page)
     cdef PageVersion* version
     if slot == NULL:
@@ -397,7 +406,7 @@ cdef int place_run(Env* env, uint64_t txn_id, uint64_t page, const uint8_t* imag
 
 
 cdef int flush_images(Recovery* recovery, ErrorDetail* error) noexcept nogil:
-    """All images to the data file; the journals keep them, so nothing is synced before the end."""
+    """Write all images to the data file and free them. The journals still have them, so the sync can wait."""
     cdef Env* env = recovery.env
     cdef uint64_t pages = 0
     cdef uint64_t page
@@ -555,7 +564,7 @@ cdef int zero_tail(Recovery* recovery, ErrorDetail* error) noexcept nogil:
 
 
 cdef int remove_later(Recovery* recovery, ErrorDetail* error) noexcept nogil:
-    """Journals behind the break go, durably: what they hold must never be found again."""
+    """Durably delete the journals after the end of the chain, so that their records are never found again."""
     cdef Env* env = recovery.env
     cdef char name[DISK_NAME_MAX]
     cdef int i, result

@@ -1,7 +1,14 @@
-"""Memory behind `scratch.pxd`: chunks that are cut into buffers and come back to pools.
+"""Manages *scratch* memory, which holds the versions of changed pages. `scratch.pxd` gives the rules.
 
-Fresh memory is dear (a fault for every 4 KB), so buffers are reused last in, first out, and chunks are populated in
-one call where the system can do that. Only `scratch_trim` and `scratch_drop_pools` let the system have memory back.
+- Slots: each page has a slot, which points to its newest version or says that the page is read from the data file. A
+  dirty bit marks the slots that may hold a version.
+- Memory: chunks from the system are cut into buffers, which return to pools. Fresh memory costs a page fault for every
+  4 KB, so buffers are reused last in, first out, and chunks are populated in one call where the system can do that.
+  Only `scratch_trim` and `scratch_drop_pools` return pooled memory to the system.
+- Readers: each registers the *epoch* in which it began. A version that is no longer current is *retired* with a new
+  epoch, and is *reclaimed* when no reader of an earlier epoch is left.
+- Collecting: a long-lived reader delays reclaiming, so the data of retired versions that no snapshot sees is freed
+  ahead of it.
 """
 
 from libc.stdint cimport UINT64_MAX, uint16_t
@@ -281,7 +288,7 @@ cdef void scratch_trim(Scratch* scratch, uint64_t keep_bytes) noexcept nogil:
 
 
 cdef void pool_trim(Scratch* scratch, Pool* pool, uint64_t piece_bytes, uint64_t keep_count) noexcept nogil:
-    """In the order of their addresses: neighbours go in one call, and huge pages go whole."""
+    """Return a pool's surplus buffers to the system, sorted so that neighbours and huge pages go in one call."""
     cdef uint8_t* start
     cdef uint64_t size_bytes
     if pool.free_count - pool.cold_count <= keep_count:
@@ -479,7 +486,7 @@ cdef uint64_t scratch_oldest_txn(Scratch* scratch, uint64_t published) noexcept 
 
 
 cdef uint64_t scratch_oldest_window_time(Scratch* scratch) noexcept nogil:
-    """Of the transactions that are open; UINT64_MAX: there is none."""
+    """Return the lowest `window_time` of the open transactions, or UINT64_MAX if there is none."""
     cdef uint64_t oldest = atomic_load64(&scratch.writer_window_time) - 1
     cdef uint32_t i
     for i in range(atomic_load32(&scratch.readers_high)):
@@ -566,7 +573,7 @@ cdef int compare_words(const void* a, const void* b) noexcept nogil:
 
 
 cdef bint gather_snapshots(Scratch* scratch, Snapshots* snapshots) noexcept nogil:
-    """False: a reader is just registering, and nobody knows yet what it will see."""
+    """List the snapshots of all readers. Return False if one is still registering, so its snapshot is unknown."""
     cdef uint64_t txn_id
     cdef uint32_t i
     snapshots.count = 0
@@ -597,7 +604,7 @@ cdef bint is_seen(const Snapshots* snapshots, uint64_t first_txn, uint64_t end_t
 
 
 cdef void collect_page(Scratch* scratch, uint64_t page, const Snapshots* snapshots) noexcept nogil:
-    """Below a version that the oldest snapshot sees, or that is older, nothing is looked at: it may be gone already."""
+    """Unlink a page's unseen versions. Stop at the oldest snapshot's version, as older ones may be freed already."""
     cdef PageVersion* above = <PageVersion*>atomic_load_pointer(scratch_slot(scratch, page))
     cdef PageVersion* version
     cdef uint64_t oldest = snapshots.txn_ids[0]

@@ -1,10 +1,11 @@
-"""The file `seals.pynori`: nonce and tag of each page of an encrypted data file.
+"""Reads and writes `seals.pynori`, which holds the *seal* (nonce and tag) of each page of an encrypted file.
 
-A block holds the seals of many pages, of which the journal has only those that changed. So a torn write must not lose a
-block: each has two copies, which are written one after the other, as those of the file header are. The seals of written
-pages wait in memory until `seals_store`; nobody reads those pages from the file before.
+A block holds the seals of many pages, and the journal can restore only the pages that changed. So a torn write must
+not destroy a block. Each block therefore has two copies, which are written one after the other, like those of the
+file header. The seals of newly written pages wait in memory until `seals_store`, and nobody reads those pages from
+the file before that.
 
-`seals_find` may be called on any thread. Adding and storing belong to whoever writes the data file.
+`seals_find` may be called on any thread. Only the thread that writes the data file may add and store seals.
 """
 
 from libc.errno cimport ENODATA, ENOENT, ENOMEM
@@ -103,7 +104,7 @@ cdef int seals_read(Seals* seals, uint64_t block, ErrorDetail* error) noexcept n
 
 
 cdef int seals_find(Seals* seals, uint64_t page, Seal* found, ErrorDetail* error) noexcept nogil:
-    """All zeros for a page that has none."""
+    """Copy a page's seal to `found`. It is all zeros if the page has none."""
     mutex_lock(&seals.mutex)
     cdef int result = seals_read(seals, page // SEAL_BLOCK_PAGES, error)
     found[0] = seals.copies[seals.newer].seals[page % SEAL_BLOCK_PAGES]
@@ -170,7 +171,7 @@ cdef int seals_sync(Seals* seals, ErrorDetail* error) noexcept nogil:
 
 
 cdef int seals_store_block(Seals* seals, uint64_t* index, ErrorDetail* error) noexcept nogil:
-    """The waiting seals of one block from `index` on, into the copy that does not count."""
+    """Write the waiting seals of one block, from `index` on, over the block's older copy. Advance `index`."""
     cdef uint64_t block = seals.waiting[index[0]].page // SEAL_BLOCK_PAGES
     cdef int result = seals_read(seals, block, error)
     cdef SealBlock* copy = &seals.copies[seals.newer]

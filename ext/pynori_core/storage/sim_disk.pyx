@@ -1,11 +1,16 @@
-"""A disk in private memory that records every call, and builds what a crash at any point of the record could leave.
+"""A simulated disk for tests, which records every call and can build any state that a crash could leave.
 
-Contents are tables of 4 KB blocks that images share until one of them writes, so an image costs a copy of a few
-tables. What was synced is in every image; of the rest a *cut* says which sectors, lengths and names are there. A
-durable write (`DiskFile.durable`) waits like any other from its call until its return, and is on the medium after it.
-Changes of names are durable after `sync_dir`; a later one is never there without an earlier one of the same name.
+The *record* is the list of calls, and a *point* is a position in it. Replaying the record up to a point separates
+what is durable there from the calls that are still *waiting* for a sync. A crash *image* is a new disk with
+everything durable and some of what is waiting. A *cut* (`CutMode`) chooses which waiting sectors and changes of size
+survive.
 
-For tests. One lock guards all simulated disks of the process.
+A durable write (`DiskFile.durable`) counts as waiting from its call until its return, and is durable after that.
+Changes of names are durable after `sync_dir`, and a later change never survives without an earlier one of the same
+name.
+
+A file's content is a table of 4 KB blocks that are copied on write, so an image costs only a copy of a few tables.
+One lock, `world`, guards all simulated disks of the process.
 """
 
 cimport cython

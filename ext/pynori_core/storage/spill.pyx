@@ -1,4 +1,11 @@
-"""Chunks of equal pieces over files without names."""
+"""Provides disk-backed buffers for page images, when a long-lived snapshot keeps more of them than memory allows.
+
+A *chunk* is a mapped anonymous file that is divided into *pieces* of one size. `spill_take` hands out a piece, which
+the caller uses like any memory. A chunk is deleted when its last piece comes back.
+
+In an encrypted environment, plain pages must not reach the file. So the pieces are in a window (`window.pyx`), which
+calls `chunk_drain` to encrypt a page into the file and `chunk_fill` to decrypt it again.
+"""
 
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset

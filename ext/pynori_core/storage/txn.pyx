@@ -1,9 +1,15 @@
-"""Transactions over pages: looking up, copying on write, allocating, freeing, savepoints.
+"""Reads, changes, allocates and frees pages within a transaction, and implements savepoints.
 
-The writer links each private copy into the page's slot at once, under its own transaction number, which is greater than
-every published one: readers step over it, and the writer finds its own pages the same way. Undoing means unlinking,
-newest first. A page that the transaction changes twice around a savepoint has two versions of the same number until
-the savepoint is released; `txn_finish` leaves one.
+Each page has a *slot*, which leads to a chain of its versions in memory, newest first (`scratch.pxd`). A reader
+takes the first version that is not newer than its snapshot, or else the page in the mapped data file.
+
+The writer copies a page before it changes it, and links the copy into the slot at once. The copy has the writer's
+transaction number, which is greater than every published one. So readers skip it, and the writer finds its own pages
+by the same rule. To undo changes, the writer unlinks its versions, newest first. A page that is changed both before
+and after a savepoint has two versions with the same number, of which `txn_finish` leaves one.
+
+Free pages are found in bitmaps (`freespace.pyx`). A *run* is a sequence of adjacent pages that holds one large
+value, and is never changed once it is written.
 """
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint16_t, uint32_t, uint64_t
@@ -224,7 +230,7 @@ cdef void forget_hints(Env* env) noexcept nogil:
 
 
 cdef uint64_t find_in_bitmap(Txn* txn, uint64_t index, uint32_t start, uint32_t count) noexcept nogil:
-    """A page number, or UINT64_MAX: nothing there, or txn.error is set."""
+    """Return the first of `count` adjacent free pages, or UINT64_MAX if there are none or `txn.error` is set."""
     cdef Env* env = <Env*>txn.env
     cdef uint64_t end = env.writer.allocation.file_pages - index * BITMAP_PAGES
     cdef const uint8_t* page
@@ -243,8 +249,10 @@ cdef uint64_t find_in_bitmap(Txn* txn, uint64_t index, uint32_t start, uint32_t 
 
 
 cdef uint64_t find_free(Txn* txn, uint32_t count) noexcept nogil:
-    """From the hint to the end of the file, then from its beginning: so neighbours in time become neighbours in
-    place."""
+    """Find `count` adjacent free pages, or return UINT64_MAX.
+
+    The search starts after the last allocation and wraps around, so consecutive allocations tend to be adjacent.
+    """
     cdef Env* env = <Env*>txn.env
     cdef uint64_t bitmaps = (env.writer.allocation.file_pages + BITMAP_PAGES - 1) // BITMAP_PAGES
     cdef uint64_t hint = env.writer.allocation.hint
@@ -396,8 +404,7 @@ cdef uint8_t* txn_allocate(Txn* txn, uint32_t run_pages, uint8_t type, uint16_t 
 
 
 cdef bint free_page(Txn* txn, uint64_t page) noexcept nogil:
-    """A page that lives in the map alone needs nothing; versions get a mark on top, so that no checkpoint writes
-    them."""
+    """Cover the page's versions, if it has any, with a VERSION_FREED marker, so that no checkpoint writes them."""
     cdef Env* env = <Env*>txn.env
     cdef void** slot = scratch_slot(&env.scratch, page)
     cdef PageVersion* version
@@ -451,8 +458,10 @@ cdef void unlink_version(Env* env, PageVersion* version) noexcept nogil:
 
 
 cdef void undo_until(Txn* txn, PageVersion* stop) noexcept nogil:
-    """Page images go back to the pool at once, for no reader looks at them; the versions themselves may be stepped
-    over."""
+    """Undo the versions newer than `stop`.
+
+    No reader uses their images, which are freed at once. The structs are retired, as a reader may be passing them.
+    """
     cdef Env* env = <Env*>txn.env
     cdef PageVersion* first = env.writer.touched
     cdef PageVersion* last = NULL
@@ -572,7 +581,7 @@ cdef int txn_finish(Txn* txn, PageVersion** first, uint64_t* pages) noexcept nog
 
 
 cdef bint finish_version(Env* env, PageVersion* version) noexcept nogil:
-    """True: it stays, above a version of an older transaction. False: it lies below one that stays, or says nothing."""
+    """Whether to keep a version. It is dropped if this transaction covered it, or if it is a needless free marker."""
     cdef PageVersion* older = version.older
     if atomic_load32(&version.flags) & VERSION_COVERED:
         scratch_drop_data(&env.scratch, version)

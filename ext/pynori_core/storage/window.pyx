@@ -1,20 +1,25 @@
-"""Decrypted pages in bounded memory, at addresses that stay valid.
+"""Caches the decrypted pages of encrypted files in bounded memory, at addresses that stay valid.
 
-A *window* stands in for the map of an encrypted file. Its owner *lends* a page: the page is decrypted into a memory
-file, and may be read through a view of that file from then on. All windows of a process share one limit. Beyond it a
-clock's hand goes over their *units* of a few pages. At its first pass the owner forgets that the unit is there, so that
-the next reader asks for it again. If none has by the second pass, the unit is closed and its memory is given back.
+A *window* replaces the memory map of an encrypted file. To *lend* a page is to decrypt it into an in-memory file and
+return its address in a *view*, which is a mapping of that file. Pages are opened for access and evicted in *units*
+of a few pages.
 
-A transaction keeps the addresses of pages until it ends, and may read more than memory holds. So one may still point
-into a closed unit. The handler of that fault decrypts the unit again, as the system does for a mapped file.
-If the file has gone bad meanwhile, the page comes from a second copy (`copies.pyx`).
+All windows of a process share one memory limit, which the clock algorithm enforces. When the clock's *hand* first
+passes a unit, the window's owner forgets that the pages are there, so the next reader has to ask for them again. If
+no reader has asked by the second pass, the unit is closed and its memory is released.
 
-Without that copy the page is *lost*, and a reader in the middle of it cannot be given an error. So the loss is noted
-for the environment, and then the whole window turns to zeros: sizes and offsets that are zero lead nowhere. Each reader
-runs to its end and asks `env_confirm`, which fails it. The environment has to be opened again.
+A transaction keeps the addresses of pages until it ends, and may read more than fits into memory. So it may touch a
+closed unit. The signal handler for that fault decrypts the unit again, as the system does for a mapped file. If the
+file has gone bad meanwhile, the page comes from a spare copy (`copies.pyx`).
 
-Invariant: in an open unit every page that was lent is loaded.
-Locks: `windows_mutex`, then a window's. Whoever holds one of them touches no view, so the handler may take both.
+Without such a copy the page is *lost*, and the handler cannot return an error to the reader. So it notes the loss
+for the environment and turns the whole window to zeros, which are harmless as sizes and offsets. Each reader runs to
+its end and calls `env_confirm`, which fails it. The environment then has to be opened again.
+
+Invariant: in an open unit, every page that was lent is loaded.
+
+Lock order: `windows_mutex`, then a window's mutex. A thread that holds either touches no view, so the handler may
+take both.
 """
 
 from libc.errno cimport EIO, ENOMEM, errno
@@ -301,7 +306,7 @@ cdef void window_unload(PageWindow* window, uint64_t page) noexcept nogil:
 
 
 cdef void window_shut_older(PageWindow* window) noexcept nogil:
-    """Whole, so that each takes one mapping again."""
+    """Close the older views entirely, so that each counts as one kernel mapping again."""
     cdef int i
     window.older_units = 0
     if window.is_blank:
@@ -375,7 +380,7 @@ cdef inline uint64_t unit_time(PageWindow* window, uint64_t first) noexcept nogi
 
 
 cdef void unit_copy(PageWindow* window, uint64_t first) noexcept nogil:
-    """Only a transaction that began before the hand passed the unit the last time can point into it."""
+    """Make spare copies of a unit's pages if a transaction that began before the hand's last pass is still open."""
     cdef uint64_t passed = unit_time(window, first) - (<uint64_t>1 << TIME_ROUND_SHIFT)
     cdef uint64_t page
     if window.oldest_time(window.owner) > passed:
@@ -396,7 +401,7 @@ cdef inline bint windows_are_full() noexcept nogil:
 
 
 cdef void windows_make_room() noexcept nogil:
-    """For one unit. The hand goes on where it stood, and twice around at most."""
+    """Evict until one more unit fits. The hand continues where it stopped, and goes around at most twice."""
     global windows_hand
     cdef PageWindow* window
     cdef int rounds = 0
