@@ -84,7 +84,7 @@ cdef int env_confirm_or_raise(Env* env) except -1:
 
 
 cdef void env_failure(Env* env, ErrorDetail* failure) noexcept nogil:
-    """Callers reopen a failed environment. One without its data file must stay open, so its failure is left out."""
+    """Report why writes have stopped. A lost data file is left out, because callers would try to reopen it."""
     env_confirm(env, failure)
     mutex_lock(&env.mutex)
     failure[0] = env.poison

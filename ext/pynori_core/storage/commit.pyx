@@ -426,7 +426,7 @@ cdef inline bint journal_thread_has_work(const Env* env) noexcept nogil:
 
 
 cdef void journal_thread_call(Env* env) noexcept nogil:
-    """The mutex is held. A commit that its caller writes itself wakes nobody: a wake-up may take its processor."""
+    """Wake the journal thread only if needed, as it may take the caller's processor. The mutex is held."""
     if env.closing or journal_thread_has_work(env):
         condition_broadcast(&env.journal_work)
 

@@ -41,7 +41,7 @@ cdef (uint64_t, uint64_t) log_oldest(Journal* journal) noexcept nogil:
 
 
 cdef int log_keep(Journal* journal, uint64_t first, uint64_t txn_id, uint64_t last, ErrorDetail* error) noexcept nogil:
-    """After a recovery. The first journal holds back the others, at a position that only the replay will know."""
+    """Keep journals after a recovery. The first holds back the rest, until `log_settle` sets its position."""
     cdef JournalFile* entry
     cdef JournalReader reader
     cdef ErrorDetail cause

@@ -1,11 +1,20 @@
-"""B+trees: lookup, put, delete, pack, drop. Pages are changed in place (in the transaction's private copies), so a
-change touches the leaf, the catalog page with the tree's counters, and only on a split or merge the branches above.
+"""B+trees: get, put and delete keys, pack leaves, and drop a tree.
 
-A leaf that is full splits in the middle; at the new entry when that goes on a run of entries inserted in order; and
-behind its last entry when the new one comes after all others of the tree. So keys that come in order leave full pages
-behind. A page that falls below half merges with a neighbour when both fit into one page with room to spare; neighbours
-that do not fit together are left alone, so two neighbours after a delete always hold more than one merged page would.
-An emptied page leaves the tree at once.
+Pages are changed in place, in the transaction's private copies. So a change touches the leaf, the catalog page with
+the tree's counters, and the branches above only on a split or merge. A `Path` records the page and position at each
+level from the root down. The keys in a branch are *separators* between its children.
+
+The word *run* has two meanings here. A value that is too large for a leaf is stored in a run of adjacent pages
+(`run_value`, `run_write`, `run_free`). A run of inserts is a series of keys that arrive in ascending order
+(`run_note`, `run_goes_on`, `split_at_run`).
+
+A full leaf normally splits in the middle. It splits at the new entry if that continues a run of inserts, and after
+its last entry if the new key is the greatest in the tree. So keys that arrive in order leave full pages behind.
+
+A page that is less than half full merges with a neighbour if both fit into one page with room to spare. Otherwise
+they are left alone, and entries are not redistributed. An emptied page is removed at once.
+
+Functions with `ask` in their names only prefetch memory into the processor's cache.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -24,13 +33,13 @@ cdef enum:
     # lies between lets a merged page take some inserts before it splits again.
     MERGE_BELOW = PAGE_ROOM // 2
     MERGE_TOGETHER = PAGE_ROOM - PAGE_ROOM // 8
-    # So many inserts, each at the place behind the one before, or with one entry between, make a run: ids that count up
-    # do that in the middle of a tree, where 'orders/1359' and 'orders/1360' have 'orders/136' between them.
+    # This many inserts make a run if each comes right after the previous one, or with one entry between them. Ascending
+    # ids do that in the middle of a tree, where 'orders/136' sorts between 'orders/1359' and 'orders/1360'.
     INSERT_RUN_MIN = 12
     INSERT_RUN_MAX = 65535
     CACHE_LINE = 64
-    LINES_ASKED = 8                # of an entry: then the processor has seen that somebody goes through it
-    SLOT_LINES = 6                 # of a leaf of an index of ids, about full
+    LINES_ASKED = 8                # Cache lines of an entry to prefetch. The hardware prefetcher does the rest.
+    SLOT_LINES = 6                 # Cache lines that the slots take in a nearly full leaf of the id index.
     ENTRIES_SCANNED_MAX = 64       # slots looked through for an entry whose place is known; more are searched by key
 
 
@@ -102,7 +111,7 @@ cdef int tree_value(Tree* tree, const uint8_t* leaf, uint32_t position, Value* v
 
 
 cdef inline bint separators(const uint8_t* parent, int position, uint64_t* low, uint64_t* high) noexcept nogil:
-    """The integer keys on both sides of a child; False where there are not two."""
+    """Get the integer separators on both sides of a child. Return False if it does not have two."""
     cdef const BranchEntry* left
     cdef const BranchEntry* right
     if parent == NULL or position == 0 or position == <int>page_count(parent):
@@ -119,11 +128,11 @@ cdef inline bint separators(const uint8_t* parent, int position, uint64_t* low, 
 
 cdef inline uint64_t child_ask(Tree* tree, const uint8_t* branch, int position, int level,
                                const void* key) noexcept nogil:
-    """The child at a position of a branch at `level`. Memory is asked for its lines before the first is waited for.
+    """Return the page number of a branch's child, and prefetch the cache lines that its search will read.
 
-    Most pages are in the map; should this one be in a version, three lines were asked for in vain. The third lies
-    where an entry would be if keys were dense and entries of one size and appended; right or wrong, it has the address
-    of that half of the page translated.
+    Most pages are in the map. If this one has a version in memory, the prefetches are wasted. The last one guesses
+    the entry's place, assuming dense keys and appended entries of one size. Even a wrong guess loads the address
+    translation for that half of the page.
     """
     cdef uint64_t page = branch_child(branch, position)
     cdef uint64_t offset = PAGE_SIZE // 2
@@ -149,7 +158,7 @@ cdef inline uint64_t child_ask(Tree* tree, const uint8_t* branch, int position, 
 
 
 cdef inline bint continues_run(const uint8_t* leaf, const uint8_t* key, size_t key_size) noexcept nogil:
-    """Whether a key is missing and belongs right behind the last insert of a run, as the next id of a load does."""
+    """Whether a key is absent and belongs right after the last insert of a run, like the next id of a bulk load."""
     cdef const PageHeader* header = <const PageHeader*>leaf
     cdef const LeafEntry* entry
     if header.insert_run < INSERT_RUN_MIN or not 0 < header.insert_next <= header.count:
@@ -237,7 +246,7 @@ cdef int tree_get_hinted(Tree* tree, uint64_t page, uint32_t offset, const void*
 
 
 cdef void tree_ask(Tree* tree, uint64_t page, uint32_t offset) noexcept nogil:
-    """Ask memory for the page's head and the entry's first lines all at once; in vain when the page has a version."""
+    """Prefetch a page's header and the start of an entry. This is wasted if the page has a version in memory."""
     cdef const uint8_t* data
     cdef uint32_t line
     if unlikely(page >= tree.txn.map_pages or offset >= PAGE_SIZE):
@@ -266,10 +275,10 @@ cdef inline int entry_at(const uint8_t* leaf, uint32_t offset, const void* key, 
 
 
 cdef const uint8_t* page_hinted(Txn* txn, uint64_t page) noexcept nogil:
-    """The page as this transaction sees it, if that is known to be a page with a header of its own; else NULL.
+    """Return the page as this transaction sees it, or NULL unless it is known to have a header of its own.
 
-    A hint may be out of date and name a page that is free, was never checked, or now lies inside a run, whose bytes are
-    a document's and could look like anything. Only pages that were verified, or changed since, are answered for.
+    A stale hint may name a page that is free, was never verified, or is now inside a run, where a document's bytes
+    could look like anything. So only pages that were verified, or changed since, are returned.
     """
     cdef void** chunk
     cdef void* slot
@@ -398,10 +407,10 @@ cdef void leaf_entry_fill(uint8_t* place, uint32_t size, const void* key, size_t
 
 
 cdef uint32_t split_position(const uint8_t* page, uint32_t position, uint32_t size) noexcept nogil:
-    """How many entries, the new one counted, go left when `page`, with an entry of `size` bytes added at `position`,
-    is split; 0: corrupt.
+    """Return how many entries, including the new one, go to the left page of an even split. 0 means corrupt.
 
-    Both sides fit: an entry is smaller than half a page.
+    The new entry has `size` bytes and belongs at `position`. Both sides fit, because an entry is smaller than half a
+    page.
     """
     cdef uint32_t total = page_used(page) + size + SLOT_SIZE
     cdef uint32_t left = 0
@@ -434,7 +443,7 @@ cdef inline void run_note(uint8_t* leaf, uint32_t position, uint32_t run) noexce
 
 
 cdef uint32_t split_at_run(const uint8_t* leaf, uint32_t position, uint32_t size) noexcept nogil:
-    """As split_position, for an entry that goes on a run: left are those before it, and itself if it fits."""
+    """Like `split_position`, for a run of inserts: the earlier entries go left, and the new one too if it fits."""
     cdef uint32_t left = 0
     cdef uint32_t index
     for index in range(position):
@@ -484,7 +493,7 @@ cdef uint8_t* leaf_split(Tree* tree, Path* path, uint32_t position, const void* 
 
 cdef int leaf_separate(Tree* tree, Path* path, const uint8_t* left, const uint8_t* right,
                        uint64_t right_page) noexcept nogil:
-    """Tell the parent of a new right leaf, under the shortest key that lies between both."""
+    """Insert a new right leaf into the parent, under the shortest key that separates the two leaves."""
     cdef const LeafEntry* last = leaf_entry(left, page_count(left) - 1)
     cdef const LeafEntry* first = leaf_entry(right, 0)
     cdef size_t size
@@ -538,7 +547,7 @@ cdef int branch_put(Tree* tree, Path* path, const uint8_t* key, size_t key_size,
 
 
 cdef uint32_t branch_middle(const uint8_t* page) noexcept nogil:
-    """The entry at which half of the branch's bytes are reached. Entries are small, so each side takes one more."""
+    """Return the entry at the middle of a branch's bytes. Entries are small, so either half has room for one more."""
     cdef uint32_t half = page_used(page) // 2
     cdef uint32_t passed = 0
     cdef uint32_t position = 0
@@ -663,7 +672,7 @@ cdef int append_position(Tree* tree, const void* key, size_t key_size, Path* pat
 
 
 cdef uint8_t* found_overwrite(Tree* tree, const void* key, size_t key_size, uint32_t stored_size) noexcept nogil:
-    """Where the new value of a key goes that tree_get has just found with a value of the same size; else NULL."""
+    """Fast path: if `tree_get` just found the key with a value of this size, return it for writing. Else NULL."""
     cdef const uint8_t* leaf
     cdef const LeafEntry* old
     cdef uint8_t* writable
@@ -962,7 +971,7 @@ cdef int merge_pair(Tree* tree, Path* path, int level, uint32_t slot, uint32_t t
 
 
 cdef bint merge_into(uint8_t* left, const uint8_t* right, const BranchEntry* separator) noexcept nogil:
-    """All of `right` after all of `left`; between two branches comes their separator with right's first child."""
+    """Append the entries of `right` to `left`. Between two branches, insert the separator and right's first child."""
     cdef uint32_t size = 0
     cdef uint8_t* place
     if separator != NULL:
@@ -1069,10 +1078,10 @@ cdef int pack_siblings(Tree* tree, uint8_t* key, size_t* key_size, const void* l
 
 
 cdef int leaf_pull(Tree* tree, Path* path, uint32_t slot) noexcept nogil:
-    """Fill the leaf at `slot` of the last branch with entries from the front of the next one, which keeps some.
+    """Fill the leaf at `slot` of the last branch with entries from the front of the next leaf, which keeps some.
 
-    Always E_NOT_FOUND when nothing failed: the leaf is as full as it gets. In an integer-keyed tree the separator
-    changes in place, since all are of one size.
+    Success is E_NOT_FOUND, which tells the caller that this leaf can take no more. The separator is changed in
+    place, because all keys of an integer-keyed tree have the same size.
     """
     cdef uint64_t parent_page = path.pages[path.depth - 2]
     cdef const uint8_t* parent_old = txn_page(tree.txn, parent_page)

@@ -1,5 +1,9 @@
-"""The catalog: finding, creating and naming trees; their headers, and what is said when one of their pages is
-damaged."""
+"""Finds, creates and removes trees in the catalog, and reports damage to their pages.
+
+The *catalog* is a linked list of pages that begins at PAGE_CATALOG. Each page holds an array of `TreeHeader`s, with
+the name, root page and counters of a tree. A tree's id is the position of its header in the whole list. A header
+whose root is 0 is free for reuse.
+"""
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
@@ -52,8 +56,10 @@ cdef const uint8_t* catalog_page(Txn* txn, uint64_t page) noexcept nogil:
 
 cdef int catalog_find(Txn* txn, const char* name, size_t name_size, Tree* tree, uint64_t* free_page, uint32_t* free_id,
                       uint64_t* last_page, uint32_t* pages) noexcept nogil:
-    """Find a tree by name: E_NOT_FOUND, with the first free place (free_page 0: none) and the last page of the
-    chain."""
+    """Find a tree by name.
+
+    With E_NOT_FOUND, it also reports the first free header (`free_page` is 0 if there is none) and the last page.
+    """
     cdef uint64_t page = PAGE_CATALOG
     cdef const uint8_t* data
     cdef const TreeHeader* header

@@ -1,12 +1,20 @@
-"""Cursors: the path from the root to an entry, and steps along it. Every page is checked when the path enters it."""
+"""Cursors, which seek to a key of a B+tree and step through its entries in either direction.
+
+Leaves have no links to their neighbours. So a cursor keeps the whole path from the root, and reaches the next leaf
+through the branches above. Every page is checked when the path enters it. A write to the tree invalidates the
+cursor.
+
+`cursor_find_near` is for callers that visit some keys in order. It tries the next entry, the same leaf and the
+leaves of the same parent before it descends from the root.
+"""
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, compare_bytes, load64_be, unlikely
 from pynori_core.storage cimport TREE_INTEGER, LeafEntry, TreeHeader
 
 cdef enum:
-    ENTRIES_AHEAD = 3              # of a walk, for which memory is asked
-    LINES_AHEAD = 4                # of each
+    ENTRIES_AHEAD = 3              # A scan prefetches the entry that is this many steps ahead,
+    LINES_AHEAD = 4                # and this many cache lines of it.
 
 
 cdef void cursor_init(Cursor* cursor, Tree* tree) noexcept nogil:
@@ -164,7 +172,7 @@ cdef int cursor_value_ahead(Cursor* cursor, int steps, Value* value) noexcept no
 
 
 cdef const uint8_t* cursor_ask_leaf(Cursor* cursor, bint backwards) noexcept nogil:
-    """Ask memory for the head of the next leaf of the same parent. Its bytes, unchecked; NULL: they are not at hand."""
+    """Prefetch the next leaf under the same parent. Return its unchecked bytes, or NULL if they are not at hand."""
     cdef int level = cursor.path.depth - 2
     cdef const uint8_t* page = page_hinted(cursor.tree.txn, cursor.path.pages[level]) if level >= 0 else NULL
     cdef int position
@@ -214,8 +222,10 @@ cdef bint leaf_spans(Cursor* cursor, const void* key, size_t key_size) noexcept 
 
 
 cdef inline int leaf_guess(const uint8_t* leaf, const void* key) noexcept nogil:
-    """Where an integer key stands if the keys from the leaf's first one on have no gaps; -1: not there. One look in
-    place of seven, each of which waits for memory in a leaf that was not touched before."""
+    """Return the position of an integer key if the leaf's keys are consecutive up to it, or else -1.
+
+    That is one probe instead of about seven, each of which is a cache miss in a leaf that was not read recently.
+    """
     cdef const LeafEntry* entry = leaf_entry(leaf, 0)
     cdef uint64_t distance
     if unlikely(entry == NULL or entry.key_size != INTEGER_KEY_SIZE):
@@ -232,7 +242,7 @@ cdef inline int leaf_guess(const uint8_t* leaf, const void* key) noexcept nogil:
 cdef inline bint next_has_key(Cursor* cursor, const void* key) noexcept nogil:
     """Step to the next entry of an integer leaf if it has this key, as in a scan.
 
-    Appended entries descend in their page while each is read upwards, so the processor does not see what comes.
+    It prefetches, because appended entries go down the page while each is read upwards, which defeats the hardware.
     """
     cdef uint32_t position = cursor.path.slots[cursor.path.depth - 1] + 1
     cdef const LeafEntry* entry = leaf_entry(cursor.leaf, position) if position < page_count(cursor.leaf) else NULL

@@ -1,4 +1,12 @@
-"""Find a key near the last one, and change its leaf."""
+"""Fingers, which speed up gets, puts and deletes whose keys mostly ascend.
+
+A *finger* remembers the path to the leaf of its last key, and the position there (`near`). The next key is first
+looked for in that leaf from that position on. Only if it belongs elsewhere does the finger descend from the root.
+
+The path is valid as long as the transaction's `stamp` is unchanged, which means that no page was allocated or freed
+and nothing was rolled back. The finger also caches the writable copy of its leaf (`own`) until the next savepoint.
+`finger.pxd` describes the functions.
+"""
 
 from libc.string cimport memcpy
 
@@ -172,7 +180,7 @@ cdef inline bint before_next_leaf(Finger* finger, const uint8_t* key, size_t key
 
 
 cdef bint bound_find(Finger* finger) noexcept nogil:
-    """False: a branch is damaged, which the descent will report."""
+    """Find the separator that ends the leaf. Return False if a branch is damaged, which the descent will report."""
     cdef const Path* path = &finger.path
     cdef const uint8_t* page
     cdef int level

@@ -1,4 +1,9 @@
-"""Slotted pages: search, insert, remove, compact. The layout and the rules stand in slotted.pxd."""
+"""Searches, inserts and removes entries within one page of a B+tree, and compacts the page.
+
+In a *slotted page*, an array of 2-byte *slots* grows up from the header to `lower`. It holds the offsets of the
+entries in key order. The entries grow down from the end of the page to `upper`. The free space between is the *gap*.
+Removed entries leave *holes*, which compacting returns to the gap. `slotted.pxd` has the layout and the rules.
+"""
 
 from libc.string cimport memcpy, memmove, memset
 

@@ -1,9 +1,15 @@
-"""Tables: append rows, find them, keep the bitmaps of sets, walk them, reclaim what died.
+"""Tables: append rows, find them, keep sets of rows as bitmaps, scan the sets, and reclaim dead rows.
 
-The sets tree maps (set id, row id >> 9), both big endian, to a bitmap of 512 bits, bit i of which is row
-(group << 9) + i. In SET_ALL a second bitmap follows the first: the rows that are stored, dead or alive. `stored and not
-alive` is what the cleaner looks for, so it reads 128 bytes for 512 rows; and a group all of whose rows died is still
-found. A bitmap of another set may name dead rows until they are cleaned; `alive` is what makes members of its bits.
+A table is a tree of rows by ascending row id, a tree of sets, and some unique indexes. Rows never change. A row is
+*alive* while it is in the set SET_ALL, and *dead* after that, until cleaning deletes it. A row's *home* is the one
+other set that can be derived from the row itself. `table.pxd` explains the design.
+
+A *group* is 512 consecutive row ids. The sets tree maps (set id, group), both big endian, to a bitmap whose bit i is
+row (group << 9) + i. For SET_ALL a second bitmap follows, of the rows that are *stored*, dead or alive. The cleaner
+looks for `stored and not alive`. So it reads only 128 bytes for 512 rows, and still finds a group whose rows all
+died.
+
+The bitmap of any other set may still have the bits of dead rows. Its members are the bits that are also alive.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -30,7 +36,7 @@ cdef enum:
 # Tables
 
 cdef int table_tree(Table* table, const char* name, uint16_t flags, Tree* tree, bint create) noexcept nogil:
-    """Open one of the table's trees; a new one learns whose it is."""
+    """Open or create one of the table's trees. A new tree records in the catalog which table it belongs to."""
     cdef int code
     cdef bint ours = flags & TREE_ROWS
     if create:
@@ -79,7 +85,7 @@ cdef void table_use_fingers(Table* table, Finger* fingers) noexcept nogil:
 
 
 cdef inline void fingers_keep(Table* table, uint64_t stamp) noexcept nogil:
-    """Only the tree of rows has changed since `stamp`, and no finger points there."""
+    """Keep the fingers valid when only the tree of rows, which none of them points into, changed since `stamp`."""
     cdef int index
     for index in range(TABLE_FINGERS if table.fingers != NULL else 0):
         if table.fingers[index].stamp == stamp:
@@ -203,7 +209,7 @@ cdef inline uint64_t bitmap_size(uint64_t set_id) noexcept nogil:
 
 
 cdef int set_failure(Table* table, uint64_t row_id) noexcept nogil:
-    """The code to answer with after set_group answered NULL: a failure, or that the set holds nothing there."""
+    """Return the code for a NULL from `set_group`: the transaction's error, or else E_NOT_FOUND."""
     return table.txn.error.code if table.txn.error.code != OK else E_NOT_FOUND
 
 
@@ -473,7 +479,7 @@ cdef int scan_next(RowScan* scan) noexcept nogil:
 
 
 cdef inline void scan_ask(RowScan* scan) noexcept nogil:
-    """With each row, ask memory for the same lines of the next leaf. A scan of one leaf asks for nothing."""
+    """With each row, prefetch the same bytes of the next leaf. This starts only in the scan's second leaf."""
     cdef size_t offset = <size_t>scan.cursor.key - <size_t>scan.cursor.leaf
     cdef size_t end = min(offset + scan.row.size + CACHE_LINE, <size_t>PAGE_SIZE)
     if scan.cursor.leaf != scan.leaf:
@@ -509,7 +515,7 @@ cdef int homes_leave(Table* table, uint64_t group, Homes* homes) noexcept nogil:
 
 
 cdef int homes_add(Table* table, uint64_t row_id, const Value* row, Homes* homes) noexcept nogil:
-    """A row will leave its home with the next homes_leave, or does so here, with others."""
+    """Queue a row for `homes_leave`, which removes it from its home set. A full queue is flushed first."""
     cdef uint64_t home = table.home(row)
     cdef int index = 0
     cdef int code = OK
@@ -529,7 +535,7 @@ cdef int homes_add(Table* table, uint64_t row_id, const Value* row, Homes* homes
 
 
 cdef int leaf_clean(Table* table, uint64_t row_id, uint64_t* dead, Homes* homes) noexcept nogil:
-    """Delete a dead row, and those of `dead` behind it in its leaf. They leave `dead`, and `homes` learns of them."""
+    """Delete a dead row and the later rows of `dead` in its leaf. Clear them in `dead` and add them to `homes`."""
     cdef uint16_t positions[SET_GROUP_ROWS]
     cdef uint32_t count = 0
     cdef uint32_t position

@@ -12,7 +12,7 @@ cdef enum:
 
 
 cdef int raise_code(Transaction owner, int code) except -1:
-    """The exception of a code that is not OK: what the transaction keeps, or, for an answer, one without detail."""
+    """Raise the transaction's error if it has this code, or else a generic one for an expected result."""
     cdef ErrorDetail detail
     if owner.txn.error.code == code:
         raise_error(&owner.txn.error)
@@ -29,7 +29,7 @@ cdef int live(Transaction owner) except -1:
 
 
 cdef object confirmed(Transaction owner, object result):
-    """The result, if the pages that it was read from were all there."""
+    """Return the result, or raise if a decrypted page was lost, so that the result may have been read from zeros."""
     env_confirm_or_raise(<Env*>owner.txn.env)
     return result
 

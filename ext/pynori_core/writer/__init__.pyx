@@ -1,6 +1,10 @@
-"""The one writer of a database: it merges what waits into one commit.
+"""The single writer of a database, which merges the waiting batches into one commit.
 
-One extension module, its parts from the bottom up: a part uses those above it in this list.
+The parts of this extension module are listed from the bottom up: a part uses only those that come before it.
+
+Terms that all parts use: the *subject* is the document or other item that a command is about. An *extension* is a
+row that belongs to an id, such as a revision, counter or attachment, and that id is its *owner*. An *instance* is
+one copy of the database. A version has *seen* another if its change vector covers the other's.
 """
 
 include "ahead.pyx"

@@ -1,4 +1,12 @@
-"""The steps of `ahead.pxd`: slot, version, page, entries."""
+"""Prefetches the index leaves of upcoming keys while the writer works on the current one.
+
+Reaching an entry in a cold leaf takes four dependent cache misses: the page's slot, its version, its header, and its
+entries. So four keys are kept in a pipeline. Each call of `ahead_step` adds a key and moves the others on by one
+stage.
+
+All of it is only a hint. A page that has moved wastes a few prefetches, and damage is left for the real lookup to
+report.
+"""
 
 from libc.stdint cimport uint8_t, uint32_t
 from libc.string cimport memset
@@ -39,7 +47,7 @@ cdef void** slot_of(Tree* tree, uint64_t page) noexcept nogil:
 
 
 cdef uint64_t find_leaf(Tree* tree, const void* key, size_t key_size) noexcept nogil:
-    """The page in which the key belongs, its slot asked for; 0 when that is not to be had without a failure."""
+    """Return the leaf for a key and prefetch its slot. Return 0 if it cannot be found without risking an error."""
     cdef const TreeHeader* header = tree_header(tree)
     cdef const uint8_t* data
     cdef uint64_t page

@@ -1,7 +1,8 @@
 """Keeps an archived document archived when it is written again.
 
-Only a sweep archives. It sets the flag, and puts "@archived": true into the metadata. Later versions inherit the flag
-as long as they keep that property. The property alone means nothing: an application may have one of that name.
+Only the archival sweep archives a document. It sets the flag ITEM_ARCHIVED, and puts "@archived": true into the
+metadata. Later versions inherit the flag as long as they keep that property. The property alone does not archive a
+document, because an application may use the same name.
 """
 
 from libc.stdint cimport uint64_t

@@ -1,6 +1,10 @@
-"""Attachments in the writer: put, delete and copy them, list them, and keep the counts of their contents true.
+"""Puts, deletes, copies and lists the attachments of a document.
 
-Of two concurrent versions of one name the later one stays, and either beats a deletion.
+An attachment is a small row with a name, a content type and the hash of its *content*. The bytes are stored
+separately, once for each hash (`contents.pyx`). So every write here also updates the reference counts of the old and
+the new content. The *owner* is the attachment's document, and an *order* is the packed payload of a command.
+
+If two instances write the same name concurrently, the later version wins, and any version wins over a deletion.
 """
 
 from libc.stddef cimport size_t
@@ -44,7 +48,7 @@ cdef struct AttachmentCommand:         # an order taken apart
 
 cdef int attachments_execute(Writer* writer, Owner* owner, const uint8_t* payload, size_t size,
                              CommandFailure* failure) noexcept nogil:
-    """The answer of a put or a copy: the new change vector, a zero byte, the body."""
+    """Run one command. The result of a put or a copy is the new change vector, a zero byte, and the row's body."""
     cdef const AttachmentOrder* order = <const AttachmentOrder*>payload
     cdef AttachmentCommand command
     cdef Item item
@@ -177,7 +181,7 @@ cdef int reference_of(Writer* writer, Owner* owner, const uint8_t* name, size_t 
 
 cdef int reference_replace(Writer* writer, Owner* owner, const uint8_t* name, size_t size,
                            const Reference* before) noexcept nogil:
-    """Count the row that was just written in the place of the one before it."""
+    """Add a reference to the content of the row that was just written, and remove the one that it replaced."""
     cdef Reference now
     cdef int code = reference_of(writer, owner, name, size, &now)
     owner.relist = True

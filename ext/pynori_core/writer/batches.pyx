@@ -1,4 +1,8 @@
-"""Executes the commands of one batch in order, each by its kind."""
+"""Executes the commands of one batch in order, by dispatching on the kind of each.
+
+The first failure ends the batch, and is reported with the position of its command. The caller (`merger.pyx`) undoes
+the commands before it. On a shard, a command for a bucket of another shard is *misplaced*, and fails with E_FOREIGN.
+"""
 
 from libc.stdint cimport uint32_t, uint64_t
 

@@ -1,4 +1,14 @@
-"""Counting dead rows, and the two kinds of passes over the groups that hold them."""
+"""Decides when dead rows are deleted, and how many at a time.
+
+A row is *dead* once its document was replaced or deleted, but it takes space until `table_clean` removes it. A
+*pass* goes over all groups of rows in bounded steps. Its *bar* says how many live rows may be moved for two dead
+ones, so a higher bar also cleans groups with fewer dead rows. There are two passes, with the thresholds that
+`cleaner.pxd` gives:
+
+- The *pressing* pass runs inside write transactions while too many rows are dead, in proportion to their commands.
+  Its bar starts low, and rises after each pass until few enough rows are dead.
+- The *idle* pass runs when the writer has nothing to do, always with the highest bar.
+"""
 
 from libc.stdint cimport uint64_t
 from libc.string cimport memset
@@ -55,7 +65,7 @@ cdef int pass_step(Cleaner* cleaner, CleanPass* clean_pass, Table* items, uint64
         clean_pass.freed = 0
         return OK
     if code != OK:
-        clean_pass.rest_dead = cleaner.dead    # it fails those who wrote now, and not those who write next
+        clean_pass.rest_dead = cleaner.dead    # pause, so that the error does not fail the next writes too
     return code
 
 

@@ -1,7 +1,11 @@
-"""Content versions in the writer: what a version that changes only extensions remembers of the one before it.
+"""Tracks which version of a document last changed its content, as opposed to its extensions.
 
-`documents/tables.pxd` has the idea and the bytes. Whatever merges versions joins their content versions too. So no
-change of extensions, and no merge that one has caused, ever counts as a change of the content.
+Adding a counter or an attachment writes a new version of the document, although its content stays the same. Such a
+row remembers its *content version*: the change vector and time of the version that wrote the content. It is stored
+in the row's name. A row without a name is its own content version. `documents/tables.pxd` describes the bytes.
+
+Whenever versions are merged, their content versions are joined too. So neither a change of extensions, nor a merge
+that it causes, ever counts as a change of the content.
 """
 
 from libc.stddef cimport size_t
@@ -33,13 +37,13 @@ cdef inline size_t content_size(const ContentVersion* content) noexcept nogil:
 
 
 cdef void content_join(ContentVersion* content, const VectorEntry* vector, int count) noexcept nogil:
-    """It has room if the change vectors of the two versions could be merged, for those have seen these."""
+    """Merge a vector into the content version. It fits if the two full change vectors did, as they cover these."""
     content.count = max(0, vector_merge(content.vector, content.count, VECTOR_ENTRIES_MAX - 1, vector, count))
 
 
 cdef void content_give(Writer* writer, Subject* subject, const ContentVersion* content,
                        int vector_count) noexcept nogil:
-    """Name the row that will be, whose change vector is in writer.vector, unless it is its own content version."""
+    """Store `content` as the new row's name if it is older than the row's own vector, which is in writer.vector."""
     subject.name = <const uint8_t*>content
     subject.name_size = 0
     if content.count and vector_compare(content.vector, content.count, writer.vector,

@@ -1,7 +1,9 @@
-"""Contents in the writer: store chunks, count who names a content, drop the chunks of one that nobody names.
+"""Stores the bytes of attachments in chunks, counts the references to them, and drops unused ones.
 
-A content is either used, with a count, or noted as unused. The last reference drops nothing: that could be gigabytes,
-and somebody may be reading them. The sweeper of pynori/documents/contents.py asks for it, some chunks at a time.
+A *content* is identified by its digest, and each of its chunks is a row. Notes (`notes.pyx`) record either that it
+is used, with a count of references, or that it is unused. Removing the last reference deletes nothing, because the
+content may have gigabytes and somebody may still be reading it. The sweeper in pynori/documents/contents.py drops
+unused contents later, a few chunks at a time.
 """
 
 from libc.stddef cimport size_t
@@ -25,7 +27,7 @@ cdef const char* CONTENT_ID_DIGITS = "0123456789abcdef"
 
 
 cdef int content_retain(Writer* writer, const uint8_t* digest, int change) noexcept nogil:
-    """Count one reference more (1) or fewer (-1). The digest must not lie in a page."""
+    """Add (1) or remove (-1) a reference. `digest` must not point into a page, since writes move its bytes."""
     cdef uint64_t count
     cdef int code = count_read(writer, CONTENTS_USED, digest, DIGEST_SIZE, &count)
     if code != OK or (count == 0 and change < 0):

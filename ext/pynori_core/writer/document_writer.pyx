@@ -1,4 +1,11 @@
-"""Hand batches to the merger, wait for them without the GIL, or let an event loop resolve their futures."""
+"""The Python interface of the writer: it hands batches to the merger (`merger.pyx`) and delivers their results.
+
+`DocumentWriter.execute` waits for the commit without the GIL. `DocumentWriter.submit` returns at once and resolves a
+future later. For that, the merger pushes completed transactions onto a *sink*, which is a lock-free list with an
+eventfd. The `Dispatcher` of an event loop watches that descriptor, and resolves the futures on the loop.
+
+A *frame* is a group of items that another instance has sent for replication. Times are in *ticks* of 100 ns.
+"""
 
 cimport cython
 from libc.stdint cimport int64_t, uint32_t, uint64_t
@@ -61,7 +68,7 @@ cdef int sink_open(Sink* sink) except -1:
 
 
 cdef void sink_close(Sink* sink) noexcept nogil:
-    """All is fetched, but who pushed it last may be about to write to the descriptor."""
+    """Close the descriptor, after waiting for any thread that has pushed and may be about to write to it."""
     while atomic_load64(&sink.pushers):
         sleep_us(CLOSE_LOOK_US)
     wake_close(sink.wake_fd)
@@ -223,7 +230,7 @@ cdef class DocumentWriter:
         store_leave(self.store)
 
     cdef Merger* enter(self) except NULL:
-        """The merger, which stays until `inside` is counted down."""
+        """Return the merger and keep it alive until the caller decrements `inside`. Raises Closed."""
         cdef Merger* merger
         atomic_add32(&self.inside, 1)
         merger = <Merger*>atomic_load_pointer(<void**>&self.merger)
@@ -233,7 +240,7 @@ cdef class DocumentWriter:
         return merger
 
     cdef UserTxn* hand_over(self, Batch batch, bint skips_validation) except NULL:
-        """The batch's records as a user transaction; the batch is used up."""
+        """Validate a batch and move its records into a new user transaction. The batch cannot be used again."""
         cdef UserTxn* user
         if self.growth_refused is not None and batch.body_bytes != 0:
             raise DiskFull(self.growth_refused)
@@ -388,7 +395,7 @@ cdef class DocumentWriter:
             atomic_add32(&self.inside, <uint32_t>-1)
 
     def exempt_versions_before(self, uint64_t ticks):
-        """This instance is being filled since that time, which `rule_of_arrival` heeds. 0: it is complete."""
+        """While this instance is being filled, exempt versions older than `ticks` from revision rules. 0 ends that."""
         cdef Merger* merger = self.enter()
         atomic_store64(&merger.writer.exempt_before, ticks)
         atomic_add32(&self.inside, <uint32_t>-1)
@@ -429,7 +436,7 @@ cdef class DocumentWriter:
 
 
 cdef UserTxn* run_all(Merger* merger, Sink* sink, UserTxn* waiting, int waiting_max) noexcept nogil:
-    """Submit the list, `waiting_max` at a time; the list of all, when all are completed."""
+    """Submit a list with at most `waiting_max` in flight. Return them as a list once all have completed."""
     cdef UserTxn* done = NULL
     cdef UserTxn* user
     cdef UserTxn* next

@@ -1,7 +1,14 @@
-"""Writing extensions: the steps that all their kinds share, and the table of what each kind does by itself.
+"""The steps for writing extensions that all their kinds share, and the table of each kind's own functions.
 
-The file of a kind fills its row of HOOKS. Every hook is optional and returns an ErrorCode. A body that is handed to a
-step must not point into a page; a name may.
+An *extension* is a row that belongs to an id, such as a revision, a counter, an attachment or a part of a time
+series. It is found by its kind, the id of its *owner*, and its name. A row with an empty body is a *deletion*, which
+replicates like any other row. *Erasing* a row leaves no such trace.
+
+`extension_put` writes a change made on this instance. `extension_accept` takes an `Arrival`, a row from another
+instance, and compares change vectors to ignore it, store it, or merge it with the local row.
+
+The file of each kind fills in its row of HOOKS. Every hook is optional and returns an ErrorCode. A body that is
+passed to these functions must not point into a page, because writes move the bytes of pages. A name may.
 """
 
 from libc.stddef cimport size_t
@@ -80,7 +87,7 @@ cdef void owner_name(Owner* owner, const uint8_t* id, size_t id_size, uint32_t c
 
 
 cdef int owner_subject(Writer* writer, Owner* owner, Subject* subject) noexcept nogil:
-    """Its document as it is now."""
+    """Look up the current state of the owner's document."""
     subject_begin(writer, subject, owner.id, owner.id_size, owner.key, owner.key_size)
     return subject_find(writer, subject)
 
@@ -124,7 +131,7 @@ cdef void owner_walk(Writer* writer, Owner* owner, uint8_t kind, ExtensionWalk* 
 
 cdef int extension_subject(Writer* writer, Owner* owner, uint8_t kind, const uint8_t* name, size_t name_size,
                            uint8_t* key, Subject* subject) noexcept nogil:
-    """What is there under a name. `key` (ITEM_KEY_SIZE_MAX) holds key and name as long as the subject is used."""
+    """Look up an extension. `key` has ITEM_KEY_SIZE_MAX bytes, and must live as long as the subject is used."""
     if name_size > EXTENSION_NAME_SIZE_MAX:
         return E_TOO_LARGE
     subject_begin(writer, subject, owner.id, owner.id_size, key,
@@ -141,7 +148,7 @@ cdef void extension_counted(Writer* writer, const Cover* cover, int change) noex
 
 
 cdef inline int extension_sound(Writer* writer, int code) noexcept nogil:
-    """What a table answers to its caller is a contradiction here."""
+    """Turn E_NOT_FOUND and E_INVALID into E_CORRUPT, because here they mean that the tables are inconsistent."""
     return broken(writer, b"extensions, sets and index") if code == E_NOT_FOUND or code == E_INVALID else code
 
 
@@ -166,7 +173,7 @@ cdef int extension_append(Writer* writer, Owner* owner, uint8_t kind, Subject* s
 
 cdef int extension_put(Writer* writer, Owner* owner, uint8_t kind, const uint8_t* name, size_t name_size,
                        const uint8_t* body, size_t body_size) noexcept nogil:
-    """A write of this instance; without a body a deletion. Its change vector is in writer.vector then."""
+    """Write a local change, or a deletion if there is no body. Leave its change vector in writer.vector."""
     cdef uint8_t key[ITEM_KEY_SIZE_MAX]
     cdef Subject subject
     cdef int count = 0
@@ -182,7 +189,7 @@ cdef int extension_put(Writer* writer, Owner* owner, uint8_t kind, const uint8_t
 
 
 cdef int extension_store(Writer* writer, Owner* owner, const Arrival* arrival) noexcept nogil:
-    """Write exactly this, in the place of whatever is there."""
+    """Write a row with exactly the given vector, time and flags, replacing any row of that name."""
     cdef uint8_t key[ITEM_KEY_SIZE_MAX]
     cdef Subject subject
     cdef int code = extension_subject(writer, owner, arrival.kind, arrival.name, arrival.name_size, key, &subject)
@@ -213,7 +220,7 @@ cdef int extension_erase(Writer* writer, Owner* owner, uint8_t kind, const uint8
 # ---- rows of other instances
 
 cdef int extension_accept(Writer* writer, Owner* owner, const Arrival* arrival, Merge merge) noexcept nogil:
-    """Ignore what was seen, store what is newer, merge the rest. Without `merge` the greater one stays."""
+    """Ignore an old row, store a newer one, and merge a concurrent one. Without `merge`, `arrival_order` decides."""
     cdef VectorEntry seen[VECTOR_ENTRIES_MAX]
     cdef Arrival outcome = arrival[0]
     cdef VectorOrder order
@@ -248,7 +255,7 @@ cdef int extension_accept(Writer* writer, Owner* owner, const Arrival* arrival, 
 
 
 cdef int owner_renewed(Writer* writer, Owner* owner, const Arrival* expiry) noexcept nogil:
-    """OK: the document has a content that the expiry has not seen, so it stays. E_NOT_FOUND: it has none."""
+    """Return OK if the document's content changed unseen by the expiration, so that it survives. Else E_NOT_FOUND."""
     cdef ContentVersion content
     cdef Subject subject
     cdef Item item
@@ -264,7 +271,7 @@ cdef int owner_renewed(Writer* writer, Owner* owner, const Arrival* expiry) noex
 
 
 cdef int extension_renew(Writer* writer, Owner* owner, const Arrival* expiry, const Item* here) noexcept nogil:
-    """Write a row again as one that has seen its expiry. So it returns to the instances that have deleted it."""
+    """Rewrite a row with a vector that covers its expiration, so that it replicates to where it was deleted."""
     cdef uint8_t key[ITEM_KEY_SIZE_MAX]
     cdef Subject subject
     cdef int count
@@ -281,7 +288,7 @@ cdef int extension_renew(Writer* writer, Owner* owner, const Arrival* expiry, co
 
 
 cdef int arrival_order(const Arrival* arrival, const Item* here) noexcept nogil:
-    """Above 0: what arrives is the greater one: a body before a deletion, then by time, then by bytes."""
+    """Return a positive number if the arriving row wins. A body beats a deletion, then time and bytes decide."""
     if (arrival.body_size == 0) != (here.body_size == 0):
         return 1 if arrival.body_size else -1
     if arrival.last_modified != here.header.last_modified:

@@ -1,7 +1,7 @@
-"""The huge documents that the writers of this process have stored lately, for the hint about them.
+"""Remembers huge documents that were stored recently, so that a performance hint can name them.
 
-Each database has one note at most, that of its last such document. Writers never wait: while somebody else holds the
-notes, or when all are in use, a document goes unnoted.
+The process has a small fixed table of notes, with at most one for each database, about its last huge document.
+Writers never wait for the table. If another thread holds it, or if it is full, the document is simply not noted.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t

@@ -1,7 +1,14 @@
-"""The writer's loop: take what waits, execute, commit or seal, tell those who wait; and the queue in front of it.
+"""The writer's queue and loop, which merge waiting batches into one storage transaction (group commit).
 
-Who writes is a role: `writing` is true while the writer's thread or a caller of merger_execute has it. The lock
-guards the queue and the role, and is never held across a transaction.
+Each batch is a *user transaction* (`UserTxn`, often called `user`). The writer takes what is queued, executes it in
+one write transaction, and reports each outcome after the commit. A batch that is refused is undone alone, with a
+savepoint if necessary. If a batch breaks the whole transaction, the others are executed again without it.
+
+A small transaction is committed in the writing thread. A large one is *sealed*: it is handed to the journal's
+thread, so that the next one can be executed meanwhile. In idle time the writer cleans dead rows (`cleaner.pyx`).
+
+Only the holder of the *role* may write. That is the writer's thread or a caller of `merger_execute`, and `writing`
+is true while either has it. The lock guards the queue and the role, and is never held across a transaction.
 """
 
 from libc.stdlib cimport calloc, free
@@ -80,7 +87,7 @@ cdef UserTxn* user_create(uint8_t* commands, size_t size, uint32_t count) noexce
     cdef UserTxn* user = <UserTxn*>calloc(1, sizeof(UserTxn))
     if user != NULL:
         output_init(&user.results, 0)
-        # Taken here, by who hands the commands over: the writer's time is the dearest.
+        # Allocate here, in the submitting thread, because the writer's time is the bottleneck.
         output_expect(&user.results, count * RESULT_BYTES_EXPECTED)
         user.commands = commands
         user.commands_size = size
@@ -154,7 +161,7 @@ cdef void sink_push(Sink* sink, UserTxn* newest, UserTxn* oldest) noexcept nogil
 
 
 cdef void complete_count(Merger* merger, UserTxn* user, const ErrorDetail* outcome) noexcept nogil:
-    """Set each one's outcome and count them, so that whoever is answered finds himself counted."""
+    """Set the outcomes and update the counters first, so that a caller who has its result is already counted."""
     cdef uint64_t commands = 0
     cdef uint64_t failed = 0
     while user != NULL:
@@ -232,7 +239,7 @@ cdef void queue_take(Merger* merger, UserList* users) noexcept nogil:
 
 
 cdef inline bint refuses_late(const UserTxn* user) noexcept nogil:
-    """Whether its only command may be refused when it has written something."""
+    """Whether its only command can be refused after it has written something, and so needs a savepoint."""
     cdef Command command
     if user.command_count == 0:
         return False
@@ -243,7 +250,7 @@ cdef inline bint refuses_late(const UserTxn* user) noexcept nogil:
 
 
 cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
-    """Execute one user transaction; its own refusal is kept in it. Any other code: the merged transaction is lost."""
+    """Execute one user transaction. A refusal is stored in it. Any code but OK means the whole merge is lost."""
     cdef Writer* writer = merger.writer
     cdef bint several = user.command_count > 1 or refuses_late(user)
     cdef uint64_t etag = writer.state.last_etag
@@ -281,7 +288,7 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
 
 
 cdef UserTxn* look_ahead(Ahead* ahead, UserTxn* user) noexcept nogil:
-    """The document that the first command of `user` is about will be looked for soon; the one that comes after it."""
+    """Start prefetching the index entry for the first command of `user`, and return the next user transaction."""
     cdef Command command
     if user == NULL:
         ahead_step(ahead, NULL, 0)
@@ -364,7 +371,7 @@ cdef int run_transaction(Merger* merger, Txn* txn, UserList* users, bint may_sea
     if code == OK:
         code = execute_list(merger, txn, users.first, broke)
     while code == OK and may_seal and not env_journal_idle(merger.env):
-        # The journal is still at the one before: what has come meanwhile need not wait for a transaction of its own.
+        # The journal is still writing the previous transaction, so add the batches that arrived meanwhile.
         if not run_more(merger, txn, users, broke, &code):
             if users.bytes < SEALED_BYTES_MIN:
                 run_wait(merger)
@@ -560,7 +567,7 @@ cdef void* writer_main(void* argument) noexcept nogil:
 
 
 cdef void writer_gather(Merger* merger) noexcept nogil:
-    """Let the event loop hand over the rest of a crowd, if waking this thread has taken its processor.
+    """Yield the processor if far fewer batches wait than usual, since this thread may have preempted the loop.
 
     A commit for the first few would cost as much as one for all. The lock is held before and after, not between.
     """
@@ -605,7 +612,7 @@ cdef int queue_refusal(Merger* merger, const UserTxn* user) noexcept nogil:
 
 
 cdef int queue_add(Merger* merger, UserTxn* user) noexcept nogil:
-    """The lock is held. Whoever has the role looks at the queue before he gives it back; else the thread is woken."""
+    """Queue under the lock. Wake the thread unless the role is taken, as its holder checks the queue at the end."""
     if not merger.writing and not thread_wake(merger):
         return E_NO_MEMORY
     list_add(&merger.queue, user)
@@ -659,7 +666,7 @@ cdef void execute_inline(Merger* merger, UserTxn* user) noexcept nogil:
         merger_run(merger, &users, False)
         mutex_lock(&merger.lock)
         list_clear(&users)
-        # What came meanwhile is the thread's; without a thread it is ours.
+        # Leave new arrivals to the writer's thread. If none can be started, write them here.
         if merger.queue.first != NULL and not thread_wake(merger):
             queue_take(merger, &users)
     role_return(merger)

@@ -1,4 +1,7 @@
-"""What counters and attachments share: a row is found by a name in any case, and a refusal says which row is meant."""
+"""Helpers that counters and attachments share: case-insensitive lookup by name, and errors that name the row.
+
+A `Spelt` holds a name or an id both as the user spelled it and as its lower-cased key.
+"""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t
@@ -22,7 +25,7 @@ cdef struct Spelt:                     # a name or an id
 
 
 cdef bint spelt_set(Spelt* spelt, const uint8_t* text, size_t size) noexcept nogil:
-    """False: no row can have it."""
+    """Fill in the spelling and its key. Return False if the text is empty or too long to be a name."""
     spelt.text = text
     spelt.size = size
     spelt.key_size = identifier_key(text, size, spelt.key) if 0 < size <= ID_SIZE_MAX else 0
@@ -51,7 +54,7 @@ cdef int row_find(Writer* writer, uint8_t kind, const uint8_t* key, size_t key_s
 
 cdef int refuse_named(CommandFailure* failure, int code, const char* format, const Spelt* name, const uint8_t* id,
                       size_t id_size) noexcept nogil:
-    """format: has a %.*s for the name, then one for the id."""
+    """Set the error and return its code. `format` has a %.*s for the name, and then one for the id."""
     error_set(&failure.detail, code, format, shown_size(name.text, name.size), name.text, shown_size(id, id_size), id)
     return code
 

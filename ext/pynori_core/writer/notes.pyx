@@ -1,4 +1,8 @@
-"""Notes, the bookkeeping of one instance: counts that the writer keeps, and the command that writes or erases one."""
+"""Reads and writes *notes*, which are extension rows for the bookkeeping of one instance.
+
+A note is found by an id and a name. The writer keeps counts in notes, such as the references to the content of an
+attachment (`contents.pyx`). `notes_execute` is the command with which Python writes or erases any note.
+"""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint64_t
@@ -18,7 +22,7 @@ cdef int count_read(Writer* writer, const char* id, const uint8_t* name, size_t 
 
 
 cdef int count_write(Writer* writer, const char* id, const uint8_t* name, size_t size, uint64_t count) noexcept nogil:
-    """A count of 0 has no note."""
+    """Store a count. A count of 0 erases the note."""
     cdef Owner notes
     cdef int code = owner_open(writer, &notes, <const uint8_t*>id, strlen(id))
     if code != OK:

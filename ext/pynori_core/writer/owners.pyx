@@ -1,8 +1,17 @@
-"""What extensions mean for their document: its lists of names, its flags, its revisions, and their end with it.
+"""Keeps a document and its extensions consistent: its lists of names, its flags, its revisions, and its deletion.
 
-The lists in a document's metadata are made of the rows that this instance has, whenever the document is written or a
-kind says that they may have changed. They never travel. So instances with the same rows have the same lists, and no
-conflict is about them.
+A document is the *owner* of its attachments, counters, time series and revisions, which are separate rows. Every
+version of a document is written through `document_write`. That updates the lists of names in its metadata, makes the
+revisions that the rules call for (`revisions.pyx`), and on a deletion ends its other extensions.
+
+To *relist* is to rebuild those lists from the rows that this instance has. It happens when the document is written,
+or when an extension sets `owner.relist`. The lists are never replicated. So instances with the same rows have the
+same lists, and the lists never cause a conflict.
+
+Replicated rows arrive in *frames*, and a document's extensions may come before or after it. So relisting and ending
+extensions are *deferred* to the end of the frame (`owners_settle`).
+
+An *interim* version (ITEM_INTERIM) is one that another version follows, and it gets no revision.
 """
 
 from libc.stddef cimport size_t
@@ -37,7 +46,7 @@ cdef enum Origin:                      # of a version that is written
 
 cdef inline int document_write(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
                                Origin origin) noexcept nogil:
-    """As row_append, of a document or a tombstone, with all that follows from it."""
+    """Write a document or a tombstone like `row_append`, and also update its lists, revisions and extensions."""
     if likely(writer.state.format < TABLES_FORMAT_EXTENDED and not subject.conflicted and writer.former.size == 0
               and subject.flags < ITEM_HAS_REVISIONS):
         return row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
@@ -114,7 +123,7 @@ cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const Rev
 
 
 cdef int document_keep_versions(Writer* writer, Subject* subject) noexcept nogil:
-    """The versions of a conflict that ends."""
+    """Keep the versions of a conflict that is ending, to become revisions, if the rule for conflicts says so."""
     cdef uint64_t etags[CONFLICT_VERSIONS_MAX]
     cdef RevisionRule rule
     cdef Item item
@@ -133,7 +142,7 @@ cdef int document_keep_versions(Writer* writer, Subject* subject) noexcept nogil
 
 cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vector_count, const RevisionRule* rule,
                          Origin origin, bint revises) noexcept nogil:
-    """The rows behind that of the document; writer.vector is the document's again afterwards."""
+    """Write what follows the document's row: revisions, and the end of extensions. Restores writer.vector."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef int count = vector_in_full(writer, subject.etag, vector_count)
     cdef Arrival version = Arrival(ITEM_REVISION, NULL, 0, subject.body, subject.body_size, &vector[0], count,
@@ -144,7 +153,7 @@ cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vec
     if subject.body_size == 0:
         version.flags &= ~<uint32_t>DOCUMENT_EXPIRED
     if origin == ARRIVED:
-        version.flags |= ITEM_FROM_OLD     # who has the version may lack this revision, and has to get it
+        version.flags |= ITEM_FROM_OLD     # an instance with the version may still lack this revision
     elif revises and not subject.found and revisions_any(writer, owner) == E_NOT_FOUND:
         version.flags |= ITEM_CREATION
     code = formers_write(writer, owner)
@@ -165,7 +174,7 @@ cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vec
 # ---- the lists of names
 
 cdef int document_list(Writer* writer, Owner* owner, Subject* subject) noexcept nogil:
-    """Give the subject's body the lists that its rows call for, and its flags; the body may lie in a page before."""
+    """Rebuild the lists of names in the subject's body, and set its flags. The given body may point into a page."""
     cdef BlittableValue lists
     cdef BlittableValue each
     cdef Builder* names
@@ -232,7 +241,7 @@ cdef int body_relist(const uint8_t** body, size_t* size, const BlittableValue* l
 
 
 cdef int owner_relist(Writer* writer, Owner* owner, Origin origin, bint revised) noexcept nogil:
-    """Write the document again if its lists or flags are out of date. revised: in any case, for a revision follows."""
+    """Rewrite the document if its lists or flags are out of date, or always if a revision follows (`revised`)."""
     cdef ContentVersion content
     cdef Subject subject
     cdef Item item
@@ -359,7 +368,7 @@ cdef int orphan_drop(Writer* writer, Owner* owner, uint8_t kind, const uint8_t* 
 # ---- what waits for the end of a frame
 
 cdef int owner_defer(Writer* writer, Owner* owner) noexcept nogil:
-    """Look at this document when all rows of the frame are here. writer.deferred has ids between zeros."""
+    """Note the document for `owners_settle`. writer.deferred holds the ids, each between two zero bytes."""
     cdef Output* ids = &writer.deferred
     cdef size_t size = owner.id_size
     if ids.size < size + 2 or ids.data[ids.size - size - 2] or memcmp(ids.data + ids.size - size - 1, owner.id, size):
@@ -417,7 +426,7 @@ cdef int extension_execute(Writer* writer, const Command* command, Output* resul
 
 
 cdef int extension_result(Writer* writer, const Command* command, Owner* owner, Output* results) noexcept nogil:
-    """The document as it is now, with the last etag, and the kind's answer behind it."""
+    """Append the result: the document's current state with the last etag, and then the hook's writer.answer."""
     cdef size_t start = results.size
     cdef Subject subject
     cdef Item item
@@ -440,7 +449,7 @@ cdef int extension_result(Writer* writer, const Command* command, Owner* owner, 
 
 
 cdef int extension_receive(Writer* writer, const Command* command) noexcept nogil:
-    """A COMMAND_VERSION of an extension."""
+    """Apply a COMMAND_VERSION that carries an extension row from another instance."""
     cdef const VersionOrder* order = <const VersionOrder*>command.body
     cdef const uint8_t* name = command.body + sizeof(VersionOrder)
     cdef Arrival arrival = Arrival(order.kind, name, order.name_size, name + order.name_size,

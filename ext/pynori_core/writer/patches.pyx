@@ -1,9 +1,13 @@
-"""A patch in the writer: it reads the document as the transaction has it, so no other write can come between.
+"""Applies a patch inside the writer, so that no other write can come between reading and changing the document.
 
-The writer knows only the common case. It declines a document that is missing, large, or in conflict, and whatever the
-patch's own function declines. That refuses the batch, and its owner prepares it the general way. There, a document that
-the same batch has written has no change vector yet, so a patch of it is declined wherever that could show. A change in
-a collection with a schema is declined too, because the validator needs the GIL.
+This is a fast path for the common case. To *decline* a patch is to refuse its batch, whose caller then prepares it
+outside the writer. A patch is declined:
+
+- if the document is missing, large or in conflict, or if the patch's own function declines;
+- if the results or the changed pages of the transaction have grown too large;
+- if the same batch has already written the document, and the patch could observe its change vector. Outside the writer
+  such a document has no change vector yet, and both paths must give the same result;
+- if it changes a document in a collection with a schema, because the validator needs the GIL.
 """
 
 from libc.string cimport memchr, memcpy
@@ -71,7 +75,7 @@ cdef int patch(Writer* writer, const Command* command, Output* results, CommandF
 
 cdef int patch_apply(Writer* writer, const Command* command, const PatchOrder* order, Subject* subject,
                      const Item* item, Output* results, CommandFailure* failure) noexcept nogil:
-    """The result is that of a put. For a document that stays as it is, it is a check with what is stored."""
+    """Run the patch. A change is written as a put. Otherwise the result is a check's, with the stored version."""
     cdef size_t start = results.size
     cdef const uint8_t* validated_keys = <const uint8_t*>atomic_load_pointer(&writer.validated_keys)
     cdef Output records

@@ -1,8 +1,12 @@
-"""Receipts: the results of a transaction, kept under the id of its request so that the request is applied once.
+"""Stores *receipts*, which keep a transaction's results under its request id so that a retry is not applied twice.
 
-They are keys of the tree `database`, not rows: they take no etag, and no reader of the item stream sees them.
-pynori/documents/TABLES.md has the format. The oldest receipt goes first, and raises the horizon. A request whose id was
-made below the horizon is refused, for its receipt may have gone.
+Receipts are keys in the tree `database`, not rows. So they take no etag, and readers of the item stream never see
+them. Each has one key for lookup by request id, and one that orders it by age. pynori/documents/TABLES.md has the
+format.
+
+Receipts are dropped oldest first, when they expire or take too much space. The *horizon* is the etag at which the
+last dropped receipt of this instance was stored. A request id contains the etag at which it was made. If that is
+below the horizon, the request is refused, because its receipt may already have been dropped.
 """
 
 from libc.stddef cimport size_t
@@ -104,7 +108,7 @@ cdef int receipts_totals(Writer* writer, ReceiptTotals* totals) noexcept nogil:
 
 cdef int receipt_own(Writer* writer, const ReceiptEntry* entry, const Output* results, uint32_t count,
                      ReceiptTotals* totals, CommandFailure* failure) noexcept nogil:
-    """Keep the last `count` results: a batch may hold several requests."""
+    """Store a receipt with the last `count` results only, because a batch may hold several requests."""
     cdef size_t offset = 0
     cdef size_t total = 0
     cdef int code = E_INVALID
@@ -150,7 +154,7 @@ cdef int receipt_put(Writer* writer, const ReceiptEntry* entry, const uint8_t* r
 
 
 cdef int receipt_drop(Writer* writer, uint64_t ticks_max, ReceiptTotals* totals) noexcept nogil:
-    """Drop the oldest one. E_NOT_FOUND: there is none, or it is younger. One from the future was dated wrongly."""
+    """Drop the oldest receipt, or return E_NOT_FOUND if none is old enough. A date far ahead counts as old."""
     cdef Tree* tree = &writer.tables.database
     cdef uint8_t key[RECEIPT_ORDER_KEY_SIZE]
     cdef ReceiptOrder order

@@ -1,6 +1,8 @@
-"""The commands about revisions, as pynori/documents/revisions.py makes them: one byte, and what that takes.
+"""Executes the commands about revisions that pynori/documents/revisions.py builds.
 
-The answer is a number (u64): how many revisions were made or removed.
+A payload is one byte for the `RevisionCommand`, followed by its arguments. The commands configure the rules, force a
+revision of the current version, delete revisions by name, enforce the limits on existing revisions, or store a
+revision again so that it is replicated. The result is a u64: how many revisions were made or removed.
 """
 
 from libc.stddef cimport size_t
@@ -59,7 +61,7 @@ cdef int owner_row(Writer* writer, Owner* owner, Item* item) noexcept nogil:
 
 
 cdef int revisions_force(Writer* writer, Owner* owner, bint keeps_vector, uint64_t* made) noexcept nogil:
-    """The document gets a new version first if it lacks the flag, or if the revision of this version was deleted."""
+    """Force a revision. The document is rewritten first if it lacks the flag, or if this revision was deleted."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef uint8_t name[REVISION_NAME_SIZE]
     cdef Item item, revision
@@ -98,7 +100,7 @@ cdef int revisions_delete(Writer* writer, Owner* owner, const uint8_t* names, si
 
 
 cdef int revision_publish(Writer* writer, Owner* owner, const uint8_t* name) noexcept nogil:
-    """Store a revision again as one that was made late: those travel whatever the receiver's vector counts."""
+    """Store a revision again, flagged as made late, so that it is sent whatever the receiver's vector covers."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef Arrival again
     cdef Item item

@@ -1,8 +1,14 @@
-"""Revisions: the rules of a database, the copy of a version, and the removal of those that are too many or too old.
+"""Reads the rules for revisions, copies versions into revisions, and removes those that are too many or too old.
 
-A revision has the time and the change vector of its version, and a name that is made of both. So it is the same row
-wherever it is made, and all instances put a document's revisions in the same order. Each instance applies the limits by
-itself and erases what is beyond them; only what somebody deletes on purpose leaves a deletion that travels.
+A revision has the time and the change vector of its version, and its name is made of both. So it is the same row on
+whichever instance it is made, and all instances order a document's revisions in the same way.
+
+A *rule* says how many revisions a collection keeps and for how long. Revisions of conflicts have a rule of their
+own. Each instance applies the limits by itself and erases the excess without a trace. Only an intentional deletion
+leaves a marker that *travels*, that is, replicates to other instances.
+
+A *former* is a version that is about to be replaced and needs a revision. It is copied into `writer.former` first,
+and `formers_write` stores it after its successor was written.
 """
 
 from libc.stddef cimport size_t
@@ -186,7 +192,7 @@ cdef int formers_write(Writer* writer, Owner* owner) noexcept nogil:
 
 
 cdef int revision_make(Writer* writer, Owner* owner, const Arrival* version) noexcept nogil:
-    """The revision of a version, unless it has one, or had one that was deleted."""
+    """Write the revision of a version, unless it already has one, or had one that was deleted."""
     cdef uint8_t name[REVISION_NAME_SIZE]
     cdef uint8_t key[ITEM_KEY_SIZE_MAX]
     cdef Arrival revision = version[0]
@@ -259,7 +265,7 @@ cdef int revision_of_deletion(Writer* writer, Owner* owner, Builder* builder) no
 
 
 cdef int revision_with_snapshots(Writer* writer, Owner* owner, const Arrival* version, Builder* builder) noexcept nogil:
-    """Values of counters and extents of time series take the place of their names."""
+    """Build a revision's body, with the values of counters and the extents of time series in place of their names."""
     cdef BlittableValue value
     cdef Builder* listed = builder_borrow()
     cdef int code = OK
@@ -296,7 +302,7 @@ cdef int revision_snapshot(Writer* writer, Owner* owner, uint8_t kind, const cha
 
 
 cdef int revision_retain(Writer* writer, uint32_t flags, const uint8_t* body, size_t size, int change) noexcept nogil:
-    """The content of a revision's attachments stays as long as the revision. `body` may lie in a page."""
+    """Change the reference counts of a revision's attachments by `change`. `body` may point into a page."""
     cdef BlittableValue attachments
     cdef Builder* copy
     cdef int code
@@ -315,7 +321,7 @@ cdef int revision_retain(Writer* writer, uint32_t flags, const uint8_t* body, si
 
 
 cdef int revisions_any(Writer* writer, Owner* owner) noexcept nogil:
-    """OK, or E_NOT_FOUND."""
+    """Return OK if the document has any revision, or else E_NOT_FOUND."""
     cdef ExtensionWalk walk
     if extensions_alive(&writer.state, ITEM_REVISION) == 0:
         return E_NOT_FOUND
@@ -429,7 +435,7 @@ cdef int revisions_last_removable(Writer* writer, Owner* owner, const Removal* r
 
 
 cdef int removal_by_rule(Writer* writer, const RevisionRule* given, bint deleted, Removal* removal) noexcept nogil:
-    """Where a collection keeps no revisions, those of its conflicts have their own rule."""
+    """Turn a rule into a `Removal`. If it is disabled, the rule for conflicts applies, to their revisions only."""
     cdef RevisionRule rule = given[0]
     cdef uint64_t now
     cdef int code = OK

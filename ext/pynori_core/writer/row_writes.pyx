@@ -1,4 +1,19 @@
-"""The steps of writing: the transaction's frame, collections, what is there, the row, its index entry, sets, counts."""
+"""The low-level steps of every write: find the current row, append a new one, and update indexes and counts.
+
+A `Writer` caches the counts of the database and its collections during a transaction, and `writer_flush` stores
+them. A `Subject` is the item that one command is about. `subject_start` looks it up in the id index, and
+`row_append` writes the new row under the next etag, points the index at it, and *retires* the old row, which the
+cleaner deletes later.
+
+A *cover* is the summary of a row that its index entry holds, such as its kind and collection. It often saves reading
+the row. `subject.cover` is that of the old row, and `subject.fresh` that of the new one.
+
+The change vector of the new row is built in `writer.vector`. A count of 0 entries stands for the usual vector, which
+has only this instance's entry with the row's etag, and is not stored. `writer.known` is the vector of everything
+that is known to have been received from other instances.
+
+A *departure* tells the readers of a collection that an id has left it.
+"""
 
 from libc.stdint cimport UINT64_MAX, uint16_t
 from libc.stdlib cimport calloc, free
@@ -279,7 +294,7 @@ cdef int subject_start(Writer* writer, const Command* command, Subject* subject)
 
 
 cdef void subject_agreed(const Command* command, Subject* subject) noexcept nogil:
-    """What the cluster has agreed on has the same time on every instance, and an import keeps its times."""
+    """Apply an `AgreedOrder`: a cluster-wide write has one time on all instances, and an import keeps its times."""
     cdef AgreedOrder agreed
     memcpy(&agreed, command.body, sizeof(AgreedOrder))
     if command.header.exact:
@@ -347,7 +362,7 @@ cdef void subject_number(Writer* writer, const Command* command, Subject* subjec
 
 
 cdef int subject_keep_spelling(Writer* writer, Subject* subject) noexcept nogil:
-    """The old row is read only when the index entry cannot tell."""
+    """Give the subject the id as the stored row spells it. The row is read only if its cover cannot tell."""
     cdef Item item
     cdef size_t index
     cdef int code
@@ -399,7 +414,7 @@ cdef int subject_vector(Writer* writer, Subject* subject, VectorEntry* entries, 
 
 cdef inline int vector_own(Writer* writer, Subject* subject, const VectorEntry* source,
                            int source_count) noexcept nogil:
-    """Fill writer.vector for a row that is made here. Entries, 0: its own alone; negative: an ErrorCode."""
+    """Build writer.vector for a local write. Return its count, 0 for the usual vector, or a negated ErrorCode."""
     cdef VectorEntry own
     cdef int count = 0
     if likely(source_count == 0 and writer.known_count == 0
@@ -433,7 +448,7 @@ cdef inline int vector_own(Writer* writer, Subject* subject, const VectorEntry* 
 
 
 cdef int vector_in_full(Writer* writer, uint64_t etag, int count) noexcept nogil:
-    """Write out in writer.vector what a count of 0 stands for; its entries."""
+    """Expand a count of 0 into the one entry that it stands for, in writer.vector. Return the real count."""
     if count == 0:
         writer.vector[0].etag = etag
         writer.vector[0].tag = writer.tables.tag
@@ -442,7 +457,7 @@ cdef int vector_in_full(Writer* writer, uint64_t etag, int count) noexcept nogil
 
 
 cdef bint was_brought(Writer* writer, const VectorEntry* vector, int vector_count) noexcept nogil:
-    """Whether other instances are known to have given this, or it was made here before the last purged deletion."""
+    """Whether this version was here before: received from others, or made here before the last purged deletion."""
     cdef VectorEntry seen[VECTOR_ENTRIES_MAX]
     cdef VectorEntry own
     cdef int count = writer.known_count
@@ -529,7 +544,7 @@ cdef int row_append(Writer* writer, Subject* subject, uint8_t kind, uint32_t col
             code = subject_depart(writer, subject)
     if code == OK:
         code = row_join(writer, subject.etag, kind, collection)
-    # What a table answers to its caller is a contradiction here.
+    # These codes are normal results of a table, but here they mean that the tables are inconsistent.
     return broken(writer, b"sets and index") if code == E_NOT_FOUND or code == E_INVALID else code
 
 
@@ -552,7 +567,7 @@ cdef int subject_leave(Writer* writer, Subject* subject) noexcept nogil:
 
 
 cdef int row_retire(Writer* writer, Subject* subject) noexcept nogil:
-    """The cleaner takes its bytes, or, when it has pages of its own, we do."""
+    """Mark the old row as dead, for the cleaner. A large row, which has pages of its own, is deleted at once."""
     cdef uint64_t etag = subject.entry.row_id
     cdef int code = OK
     if tables_listed(subject.cover.kind):

@@ -1,9 +1,16 @@
-"""Change a time series: merge entries into this instance's lane, and delete ranges of all lanes.
+"""Appends to time series, increments and copies their entries, and deletes ranges of them.
 
-A command is: whether it may create the series (u8), the name (size u16, text), and operations, each behind its number
-(u8). An append or an increment has packed entries in the order of their times (size u32, bytes); a deletion has a range
-(two i64), and so has a note of expiry; a copy has a range, and the id and name of its source. A write moves the pages
-that readers stand on, so new segments are collected first and written afterwards.
+Each instance writes to its own *lane* of a series, and readers merge the lanes. A lane is stored as *segments*,
+which are rows of compressed entries. Where lanes have entries for the same time, the highest *generation* hides the
+others. A *marker* is an entry without values. A deletion writes markers to hide the entries that it cannot remove
+from other lanes.
+
+A command has a u8 that says whether it may create the series, the name (u16 size, text), and then operations, each
+after its number (u8). An append or an increment has packed entries in time order (u32 size, bytes). A deletion and a
+note of expiry have a range (two i64). A copy has a range, and the id and name of its source.
+
+A write would move the pages that are still being read. So new segments are first *collected* in `writer.scratch`,
+and `series_store` writes them afterwards.
 """
 
 from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t
@@ -105,7 +112,7 @@ cdef void series_collect(SeriesWrite* write, int64_t start, SeriesHeader* header
 
 
 cdef void series_collect_change(SeriesWrite* write, int operation, int64_t low, int64_t high) noexcept nogil:
-    """An empty range makes no row."""
+    """Collect a row that records the range which an operation has changed, unless the range is empty."""
     cdef SeriesHeader header
     memset(&header, 0, sizeof(SeriesHeader))
     header.first, header.last = low, high
@@ -292,7 +299,7 @@ cdef int series_transfer(SeriesWrite* write, Series* source, int64_t low, int64_
 
 
 cdef int series_cut(SeriesWrite* write, const Segment* segment, int64_t low, int64_t high) noexcept nogil:
-    """Collect a segment of this lane without a range."""
+    """Collect a copy of a segment of this lane, leaving out the entries from `low` to `high`."""
     cdef SegmentCoder coder
     write.start, write.eighths = segment.start, 8
     segment_rewind(&coder)
@@ -306,7 +313,7 @@ cdef int series_cut(SeriesWrite* write, const Segment* segment, int64_t low, int
 
 
 cdef int series_clear_lane(SeriesWrite* write, const uint8_t* lane, int64_t low, int64_t high) noexcept nogil:
-    """Of another instance's lane only whole segments go, and not the last: an append there would bring it back."""
+    """Delete a range. A foreign lane loses only whole segments, and never its last, which an append would restore."""
     cdef bint is_own = memcmp(lane, write.writer.tables.database_id, LANE_SIZE) == 0
     cdef Segment segment, following
     cdef int code = series_segment(&write.series, lane, low, True, &following)
@@ -429,7 +436,7 @@ cdef int series_malformed(CommandFailure* failure) noexcept nogil:
 
 
 cdef int segment_receive(Writer* writer, Owner* owner, const Arrival* arrival) noexcept nogil:
-    """Markers may have emptied a series, or their end may have filled one, though no row comes or goes."""
+    """Accept a segment, and relist if its markers have emptied or refilled the series, even without a new row."""
     cdef Series series
     cdef SeriesExtent before, after
     cdef int code
@@ -480,7 +487,7 @@ cdef void series_list_time(Builder* builder, const char* name, size_t size, int6
 
 
 cdef int series_list(Writer* writer, Owner* owner, Builder* builder, bint with_extents) noexcept nogil:
-    """The series that have entries."""
+    """List the document's series that have entries: their names, or also their counts and time ranges."""
     cdef Series series
     cdef Segment segment
     cdef SeriesExtent extent

@@ -1,4 +1,17 @@
-"""Decide what an arriving version is to those that are here, and write the outcome."""
+"""Applies a version of a document that arrives from another instance, and resolves conflicts.
+
+A version has *seen* another if its change vector covers the other's. Two versions are *concurrent* if neither has
+seen the other. `versions.pxd` lists the rules that choose between concurrent versions. They give the same result on
+every instance, in whatever order the versions arrive.
+
+`version_apply` loads the local versions of the id, and `settle` decides without changing anything. The arriving
+version is ignored if a local one has seen it. Otherwise it replaces the versions that it has seen, and merges with
+those for which a rule picks a winner. `store` then writes the outcome, as the only version or, if concurrent ones
+are left, as one more version of a *conflict*. A version that loses by a rule may be kept as a revision.
+
+`version_resolve` replaces all versions of a conflict with a given document or deletion. `known_merge` extends the
+vector of what is known to have been received from other instances.
+"""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
@@ -139,7 +152,7 @@ cdef int subject_has_seen(Writer* writer, Subject* subject, const VectorEntry* e
 
 cdef size_t collection_key_of(Writer* writer, const Command* command, const Version* version,
                               uint8_t* key) noexcept nogil:
-    """The lower-cased name; numbers are this database's own."""
+    """Write the collection's lower-cased name to `key`. Collection numbers differ between instances."""
     cdef CollectionRecord record
     cdef const uint8_t* name
     cdef size_t name_size
@@ -153,7 +166,7 @@ cdef size_t collection_key_of(Writer* writer, const Command* command, const Vers
 
 cdef int version_order(Writer* writer, const Command* command, const Version* left,
                        const Version* right) noexcept nogil:
-    """Above 0: `left` is the greater one. The same wherever it is asked; 0: they are the same version."""
+    """Order two versions in the same way on every instance. Return above 0 if `left` wins, and 0 if they are equal."""
     cdef uint8_t left_key[ID_KEY_SIZE_MAX]
     cdef uint8_t right_key[ID_KEY_SIZE_MAX]
     cdef int order
@@ -209,7 +222,7 @@ cdef int64_t hilo_max(const Version* version) noexcept nogil:
 
 
 cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
-    """What has seen more of the cluster-wide transactions; of equals what was written on top of one. NULL: neither."""
+    """Prefer the version that has seen more cluster-wide transactions, then one written on top of one. Else NULL."""
     cdef Version* left = settled.winner
     cdef uint64_t left_seen = vector_raft(settled.content.vector, settled.content.count)
     cdef uint64_t right_seen = vector_raft(right.content_vector, right.content_count)
@@ -258,11 +271,11 @@ cdef Version* winner_by_rule(Writer* writer, const Command* command, const Settl
 # ---- deciding
 
 cdef bint was_dropped(Writer* writer, const Version* arriving, int count) noexcept nogil:
-    """Nothing here has seen it, and yet it was brought here or made here: it was deleted, and the tombstone dropped.
+    """Whether the arriving document was here before, and has since been deleted and its tombstone purged.
 
-    It comes from who was late in sending it. A deletion may come again: it may be in conflict elsewhere. What this
-    database made itself counts up to the last dropped tombstone: files that were restored from an old copy get back
-    what they made later. count: of the versions here. Without any, a change of extensions shares its content's end.
+    Such a version comes from a late sender. A deletion is always accepted again, as it may be in conflict elsewhere.
+    This database's own versions count only up to the last purged tombstone, so that files restored from an old copy
+    get their later writes back. If there is no local version (`count` is 0), the content version decides.
     """
     if count == 0:
         return arriving.body_size != 0 and was_brought(writer, arriving.content_vector, arriving.content_count)
@@ -271,7 +284,7 @@ cdef bint was_dropped(Writer* writer, const Version* arriving, int count) noexce
 
 cdef int settle(Writer* writer, const Command* command, Version* arriving, Version* versions, int count,
                 Settled* settled) noexcept nogil:
-    """E_NOT_FOUND: what is here, or was here, has seen it. Nothing is changed."""
+    """Decide the outcome without writing. Return E_NOT_FOUND if a present or purged version has seen the arrival."""
     cdef Version* winner
     cdef Version* here
     cdef VectorOrder order
@@ -398,7 +411,7 @@ cdef void subject_settle(Writer* writer, Subject* subject, const Settled* settle
 
 
 cdef int store_alone(Writer* writer, Subject* subject, const Settled* settled) noexcept nogil:
-    """It is the only version."""
+    """Write the winner as the only version of the document."""
     cdef Version* winner = settled.winner
     subject_settle(writer, subject, settled, 0 if settled.overtakes else winner.revised)
     return document_write(writer, subject, winner.collection, settled.vector_count, ARRIVED)
@@ -406,7 +419,7 @@ cdef int store_alone(Writer* writer, Subject* subject, const Settled* settled) n
 
 cdef int store_conflict(Writer* writer, Subject* subject, const Settled* settled, Version* versions,
                         int count) noexcept nogil:
-    """Those that are gone leave, it comes to the others. A document that was alone becomes a version first."""
+    """Add the winner to a conflict and retire the versions it replaces. A lone document becomes a version first."""
     cdef uint64_t etags[CONFLICT_VERSIONS_MAX]
     cdef IndexEntry entry
     cdef Version* winner = settled.winner
@@ -491,7 +504,7 @@ cdef void version_arriving(const Command* command, Version* version) noexcept no
 
 
 cdef int version_result(const Subject* subject, VersionOutcome outcome, Output* results) noexcept nogil:
-    """The id only where somebody wants to hear of it."""
+    """Append the result of an arriving version. It includes the id only for a conflict."""
     cdef ResultHeader header
     memset(&header, 0, sizeof(ResultHeader))
     header.kind = COMMAND_VERSION
@@ -514,9 +527,9 @@ cdef int version_of_extension(Writer* writer, const Command* command, Output* re
 
 
 cdef bint repeats_content(Writer* writer, Version interim, Version here) noexcept nogil:
-    """Such an interim version has changed only extensions, and may lack its content version: it is not stored.
+    """Whether an interim version changes only extensions. It is then ignored, as it may lack its content version.
 
-    Both are listed again first, since the first extension also gives a document `@metadata` if it had none.
+    Both are relisted first, since the first extension also gives a document `@metadata` if it had none.
     """
     return interim.body_size != 0 and here.body_size != 0 \
         and body_relist(&interim.body, &interim.body_size, NULL, &writer.listed) == OK \

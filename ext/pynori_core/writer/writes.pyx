@@ -1,4 +1,13 @@
-"""Put, delete, check, purge: what each command refuses, and what it writes."""
+"""Executes the basic commands on documents: put, delete, check, and the purge of tombstones.
+
+A put or delete first makes every check that can refuse it, such as the expected change vector and an unchanged
+collection. Only then does it write, through `document_write` (`owners.pyx`). So a refused command leaves no trace.
+
+An *exact* command comes from a cluster-wide transaction. Every instance executes it with the same change vector, so
+its result may already have arrived by replication (`overtaken`).
+
+`depart` records a *departure*, which tells the readers of a collection that an id has left it.
+"""
 
 from libc.stdint cimport uint32_t, uint64_t
 from libc.stdlib cimport malloc
@@ -49,7 +58,7 @@ cdef int check_expected(Writer* writer, const Command* command, Subject* subject
 
 
 cdef int failure_vector(CommandFailure* failure, const VectorEntry* current, int count) noexcept nogil:
-    """The refusal tells what is there; its code."""
+    """Attach the current change vector to a refusal, and return the refusal's code."""
     if count:
         failure.actual = <VectorEntry*>malloc(<size_t>count * sizeof(VectorEntry))
         if failure.actual == NULL:
@@ -60,7 +69,7 @@ cdef int failure_vector(CommandFailure* failure, const VectorEntry* current, int
 
 
 cdef int refuse_conflict(Writer* writer, Subject* subject, CommandFailure* failure) noexcept nogil:
-    """Whoever expects one version of a document with several has not seen the others."""
+    """Refuse with E_CONFLICT, because a caller that expects one version of a conflict has not seen the others."""
     cdef VectorEntry current[VECTOR_ENTRIES_MAX]
     cdef int count = subject_vector(writer, subject, current, 0)
     if count < 0:
@@ -104,7 +113,7 @@ cdef int check_collection(Writer* writer, const Command* command, Subject* subje
 # ---- the commands
 
 cdef int vector_next(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
-    """Fill writer.vector with what the new row will have seen. Entries, 0: its own alone; negative: an ErrorCode."""
+    """Build the new row's writer.vector. Return its count, 0 for this instance's entry alone, or a negated code."""
     if unlikely(command.header.exact):
         if command.header.source_count >= VECTOR_ENTRIES_MAX:
             return -E_TOO_LARGE
@@ -179,7 +188,7 @@ cdef int delete(Writer* writer, const Command* command, Output* results, Command
 
 
 cdef int overtaken(Writer* writer, const Command* command, Subject* subject, Output* results) noexcept nogil:
-    """What another instance made of this very command may have come before it: then it stays. E_NOT_FOUND: no."""
+    """If replication has already brought this command's write, append its result. Otherwise return E_NOT_FOUND."""
     cdef int count = <int>command.header.source_count
     cdef int code = subject_has_seen(writer, subject, command.source, count)
     if code != OK:
@@ -191,7 +200,7 @@ cdef int overtaken(Writer* writer, const Command* command, Subject* subject, Out
 
 
 cdef int check(Writer* writer, const Command* command, Output* results, CommandFailure* failure) noexcept nogil:
-    """Whoever made the other commands of the batch has read this document."""
+    """Check the change vector of a document that the batch's author has read, without writing it."""
     cdef Subject subject
     cdef int code = subject_start(writer, command, &subject)
     if code == OK:
@@ -234,7 +243,7 @@ cdef int departure_adopt(Writer* writer, const Subject* subject, uint32_t collec
 
 
 cdef int purge(Writer* writer, const Command* command, Output* results) noexcept nogil:
-    """Drop departures, deletions of extensions, then tombstones. What has the last etag stays, for who counts on it."""
+    """Drop departures, deleted extensions, then tombstones. The row with the last etag stays, as others rely on it."""
     cdef PurgeOrder order
     cdef ResultHeader header
     cdef uint64_t etag = 0
