@@ -1,6 +1,6 @@
-"""What every room needs: bytes, errors, threads, buffers, hashes, and the codec that Python brings.
+"""What every module of the engine needs: bytes, errors, threads, buffers, hashes and LZ4 compression.
 
-One extension module, its parts from the bottom up: a part uses those above it in this list.
+The parts of this extension module are listed from the bottom up: a part uses only those that come before it.
 """
 
 include "errors.pyx"

@@ -1,4 +1,9 @@
-"""The slow half of the bump allocator: chunks are made, revisited after a reset, and freed together."""
+"""The slow path of the arena allocator: it makes chunks, reuses them after a reset, and frees them together.
+
+An *arena* provides the memory for one operation. It hands out pieces by advancing a pointer through large *chunks*,
+and pieces are never freed one by one. The fast path, `arena_take`, is inline in `arena.pxd`, which also shows the
+usage.
+"""
 
 from libc.stdlib cimport free, malloc
 from libc.string cimport memset
@@ -26,7 +31,7 @@ cdef inline void enter(Arena* arena, ArenaChunk* chunk) noexcept nogil:
 
 
 cdef void poison(Arena* arena) noexcept nogil:
-    """All that was handed out, so that a piece used after its end is noticed."""
+    """Overwrite all memory that was handed out, so that the debug build notices its use after a reset."""
     cdef ArenaChunk* chunk = arena.first
     cdef size_t used
     while chunk != NULL and arena.taken_bytes > 0:
@@ -105,7 +110,7 @@ cdef void* arena_take_chunk(Arena* arena, size_t size, size_t align) noexcept no
 
 
 cdef class ArenaOwner:
-    """An arena that lives as long as a Python object; takes return addresses."""
+    """An arena that lives as long as a Python object. `take` returns addresses as integers."""
 
     cdef Arena arena
 

@@ -1,4 +1,8 @@
-"""XXH3: the C functions of checksum.pxd, and the same for Python over any buffer."""
+"""Computes XXH3 hashes of 64 and 128 bits, for the engine (`checksum.pxd`) and for any Python buffer.
+
+The algorithm itself is in pynori_xxh3.h. Its loop for long inputs has several implementations, called *paths*, which
+give the same result. The fastest that the processor supports is chosen at import.
+"""
 
 from libc.stdint cimport uint8_t
 

@@ -1,4 +1,9 @@
-"""The installed codec: three addresses, set once before the first environment opens and never unset."""
+"""LZ4 compression through function pointers, so that the engine can compress without the GIL.
+
+The engine is not linked to LZ4. `pynori.runtime.codecs` finds three functions in the extension of the `lz4` wheel
+and passes their addresses to `codec_install`. That must happen before the first environment opens, and is never
+undone.
+"""
 
 from libc.stdint cimport uintptr_t
 

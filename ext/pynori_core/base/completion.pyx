@@ -1,4 +1,9 @@
-"""The seam between what begins a write and what carries it out: nothing of its own happens here."""
+"""Two abstract base classes with which a caller starts a write and learns its outcome, without a future.
+
+The caller passes a `WriteWaiter` and a document to `WriteStart.begin`. The waiter later gets exactly one call, of
+`written` or `refused`. Subclasses override these methods, which only raise here. `completion.pxd` gives the
+contract.
+"""
 
 
 cdef class WriteWaiter:

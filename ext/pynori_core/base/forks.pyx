@@ -1,4 +1,10 @@
-"""The list of marks, and the handlers that keep it whole across a fork. Installed when the module is loaded."""
+"""Runs registered functions in the child process after a fork.
+
+A child inherits memory but no threads, and its locks may be held forever. So an object that cannot work there, such
+as an open environment, registers a `ForkMark` with `fork_watch`. The mark's function runs in the child and disables
+the object. The `pthread_atfork` handlers, installed at import, hold the list's lock across the fork so that the
+child gets a consistent list.
+"""
 
 cdef extern from "<pthread.h>" nogil:
     int at_fork "pthread_atfork"(void (*prepare)() noexcept nogil, void (*parent)() noexcept nogil,

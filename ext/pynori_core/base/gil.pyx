@@ -1,12 +1,16 @@
-"""Offers the GIL, frees many objects in steps, and copies into new bytes objects without it."""
+"""Helpers that let other threads run during long work on Python objects.
+
+`gil_offer` hands the GIL to a waiting thread, `let_go` frees a large structure in steps, and `copied_bytes` releases
+the GIL while it copies a large buffer.
+"""
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.ref cimport Py_REFCNT
 from libc.string cimport memcpy
 
-# The interpreter looks for waiting threads when it enters a function. A short `with nogil` would starve them instead:
-# they wake too late to take the lock, and begin their wait anew each time.
+# The interpreter hands the GIL to a waiting thread when it enters a Python function, so calling this one offers it. A
+# short `with nogil` would starve those threads: they wake too late to take the GIL, and start waiting again.
 cdef object INTERPRETED_NOTHING = eval("lambda: None", {})
 
 

@@ -1,4 +1,7 @@
-"""The counters of `handles.pxd`: one for the process and kind, changed atomically."""
+"""Counts the open resources of the process by kind, such as files and buffers, so that tests can find leaks.
+
+Only the debug build counts. `handles.pxd` lists the kinds.
+"""
 
 from libc.stdint cimport uint64_t
 

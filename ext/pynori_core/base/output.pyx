@@ -1,4 +1,8 @@
-"""The slow half of the growing buffer: it doubles, up to its limit."""
+"""Allocates and grows an `Output`, the byte buffer in which JSON text and other results are built.
+
+The capacity doubles up to the buffer's limit. A failure is recorded in `failure`, so that a caller can append many
+times and check once at the end. The functions that append are inline in `output.pxd`.
+"""
 
 from libc.stdlib cimport free, malloc, realloc
 

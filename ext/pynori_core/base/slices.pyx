@@ -1,4 +1,9 @@
-"""Asks the scheduler for a short slice."""
+"""Asks the Linux scheduler to give a thread a short time slice.
+
+`use_short_slices` sets the length for the process. Each writer and journal thread that starts afterwards applies it
+to itself with `slice_shorten`. A thread with a special scheduling policy or priority is left alone. `slices.pxd`
+gives the reason.
+"""
 
 from libc.stdint cimport uint32_t, uint64_t
 

@@ -1,4 +1,12 @@
-"""Walk the paths of a grouping, write keys and rows."""
+"""The map of an automatic map-reduce index, which groups by the values at some paths and sums those at others.
+
+For each document it collects the values at the paths of the keys, and writes rows. A row's key is a JSON array of
+those values. The row itself holds a count of 1 and the sums (`sums.pyx`).
+
+A document normally gives one row. If a key's path goes through an array with `[]`, as in `lines[].product`, the
+array is *taken apart*, and each item gives a row (`KeyForm` has the alternatives). A sum whose path goes through the
+same array is computed for each item. Any other sum has the same value in every row of the document.
+"""
 
 cimport cython
 from libc.stddef cimport size_t
@@ -57,7 +65,7 @@ cdef class GroupPaths(RowProgram):
 
 
 cdef int sum_parse(FieldPath* path, str text, list taken_apart, list names) except -1:
-    """A sum that leads through the items of a key enters them as the key does, whether it says `[]` or not."""
+    """Parse a sum's path. If it goes through an array that a key takes apart, it follows the key, even without `[]`."""
     cdef list parts = text.split(".")
     cdef Py_ssize_t count
     path_parse(path, text, names)
@@ -90,7 +98,7 @@ cdef int value_push(GroupFeed* feed, const FieldValue* value) noexcept nogil:
 
 cdef int values_collect(GroupFeed* feed, const FieldPath* path, uint32_t step, uint32_t end, const FieldValue* value,
                         bint* repeats) noexcept nogil:
-    """One value for each item on the way, missing ones too, so that paths through the same array stay in step."""
+    """Collect one value for each array item on a path, even a missing one, so that paths stay aligned by item."""
     cdef FieldValue found
     cdef int code
     if step == end or value.kind == FIELD_MISSING:
@@ -156,7 +164,7 @@ cdef int paths_collect(GroupFeed* feed, const FieldValue* root, Sums* common, si
 
 
 cdef inline const FieldValue* value_of(const GroupFeed* feed, uint32_t path, size_t row) noexcept nogil:
-    """NULL: the path has fewer items."""
+    """Return the value that a path has for a row, or NULL if the path has fewer items."""
     cdef size_t place = feed.starts[path] + (row if feed.repeats[path] else 0)
     return &feed.values[place] if place < feed.starts[path + 1] else NULL
 

@@ -1,4 +1,15 @@
-"""List the groups that changed, run their jobs, drop the empty ones."""
+"""Reduces the groups whose rows have changed, and drops those that have become empty.
+
+A *reduction* begins with the list of dirty chunks, where a *chunk* is 256 consecutively numbered rows of one group.
+A *job* reduces some rows to one. There are three levels, and all jobs of a level run before those of the next:
+
+- Level 1 reduces a dirty chunk to a partial result. A group that has never outgrown one chunk skips this.
+- Level 2 reduces 256 partial results of level 1 to one. A group that has never outgrown 65,536 rows skips this.
+- Level 3 reduces the group's highest level to its final result.
+
+If a job fails, the group's result is the error message, and the group is marked as *broken*. Its partial results are
+then out of date, so its next reduction recomputes all of them.
+"""
 
 from libc.stdint cimport SIZE_MAX
 from libc.stdlib cimport free, malloc
@@ -36,7 +47,7 @@ cdef class RowReduce:
 
 
 cdef int reduction_begin(Reduction* reduction) noexcept nogil:
-    """Take over what has changed in the state. All but `state` is zero before."""
+    """Take the dirty chunks from the state and list their groups. All fields but `state` must be zero."""
     cdef ReduceState* state = reduction.state
     cdef size_t count = state.dirty_count
     cdef SortItem* chunks = <SortItem*>malloc(count * sizeof(SortItem) + 1)
@@ -194,7 +205,7 @@ cdef inline size_t level_key(uint8_t* key, const uint8_t* group, int level, uint
 
 
 cdef int job_end(Reduction* reduction, const Job* job, const Value* row, bint failed) noexcept nogil:
-    """Put what a job made where it belongs. NULL: it had no rows. `failed`: the row is a message."""
+    """Store a job's result. `row` is NULL if the job had no rows, and is an error message if it `failed`."""
     cdef ChangedGroup* group = &reduction.groups[job.group]
     cdef uint8_t key[PARTIAL_KEY_SIZE]
     cdef int code

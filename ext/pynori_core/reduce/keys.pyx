@@ -1,6 +1,7 @@
-"""Read the key of an automatic grouping, a JSON array, as long as its values are plain.
+"""Parses the key of a group of an automatic map-reduce index, which is a JSON array, without the GIL.
 
-Texts with escapes, long numbers, exponents, arrays and objects are left to the interpreter.
+Only *plain* values are handled: null, booleans, strings without escapes, and short numbers without an exponent. For
+any other key `key_read` returns False, and the group is left to Python.
 """
 
 from libc.stddef cimport size_t
@@ -18,7 +19,7 @@ cdef enum:
 
 
 cdef bint key_read(const uint8_t* key, size_t size, ResultField* fields, size_t count) noexcept nogil:
-    """False unless the key is exactly so many plain values."""
+    """Parse a key into `fields`. Return False unless it has exactly `count` values, all of them plain."""
     cdef const uint8_t* end = key + size - 1
     cdef size_t index
     for index in range(count):

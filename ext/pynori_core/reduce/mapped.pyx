@@ -1,7 +1,13 @@
-"""Gather the rows that documents give, and put them in the place of those that they gave before.
+"""Collects the rows that the map gives for documents, and stores them in place of their previous rows.
 
-Each tree is walked in the order of its keys, and each group is read and written once for all gathered documents. Rows
-that stay in their group keep their numbers. New ones are numbered in the order in which their documents came.
+Rows are first *gathered* in memory for many documents. `mapped_apply` then finds the group of each row, matches the
+rows with the document's old ones, writes the differences, and notes the dirty chunks for `groups.pyx`. Each tree is
+visited in key order, and each group is read and written once for all gathered documents.
+
+A row that stays in its group keeps its number. A new row has the number UINT64_MAX until its group assigns one, in
+the order in which the documents came. A row that *leaves* its group is represented by a `MappedRow` without a key.
+
+An index that only counts stores no rows. It keeps the groups of each document, and a count in each group.
 """
 
 from libc.stdint cimport UINT64_MAX
@@ -45,7 +51,7 @@ cdef int mapped_push(ReduceState* state, size_t key_size, size_t row_size) noexc
 
 
 cdef void mapped_drop(ReduceState* state) noexcept nogil:
-    """The document that is being mapped has no rows after all."""
+    """Discard the rows that the current document has given so far."""
     state.mapped_count = state.first_row
     state.bytes.size = state.first_byte
 

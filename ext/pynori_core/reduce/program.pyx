@@ -1,4 +1,11 @@
-"""Evaluate maps, keys and reduces of an index with a reduce."""
+"""Runs the compiled maps, group key and reduce of a map-reduce index without the GIL.
+
+`ProgramRows` evaluates the maps on a document, and the key's program on each resulting row. A key is compared as
+JSON text, so it must be written exactly as Python's encoder would write it. `key_write` does that for simple values.
+For others, such as doubles, `key_by_python` takes the GIL and calls the encoder.
+
+`ProgramReduce` has two programs: one that makes partial results, and one that makes the final result of a group.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -87,7 +94,7 @@ cdef int program_rows(GroupFeed* feed, const Item* item) noexcept nogil:
 
 
 cdef int rows_of(GroupFeed* feed, const Item* item, const Evaluation* evaluation) noexcept nogil:
-    """What a map has built, in the order in which it was."""
+    """Add the rows that a map has built, oldest first. The evaluation lists them in reverse."""
     cdef const BuiltDocument* built = evaluation.documents
     cdef const BuiltDocument** ordered
     cdef size_t count = 0
@@ -198,7 +205,7 @@ cdef bint text_write(const uint8_t* text, size_t size, Output* out) noexcept nog
 
 
 cdef bint record_write(Evaluation* evaluation, const FieldValue* value, Output* out, int depth) noexcept nogil:
-    """With its names in order, as a dictionary's are."""
+    """Write an object with its names sorted, as the encoder writes a dictionary."""
     cdef const Node* node = &evaluation.code.nodes[value.integer]
     cdef uint32_t order[KEY_PARTS_MAX]
     cdef uint32_t index, place

@@ -1,4 +1,12 @@
-"""The results of one reduction: entries for the index where they are plain, objects for the interpreter elsewhere."""
+"""Runs one reduction, and turns the results of the changed groups into index entries.
+
+The reduce is either native (a `RowReduce`), or a Python function that is called with many jobs at once. `groups.pyx`
+explains jobs and their levels.
+
+`results_next` then goes through the groups in key order. If the reduce is native and a result is *plain*, meaning
+small and made of simple values, its entry is written without the GIL. Every other group, including one that failed,
+is returned as a `ReducedGroup` for Python to handle.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING
@@ -216,7 +224,7 @@ cdef int entries_put(Results results) noexcept nogil:
 
 
 cdef inline void groups_ask(Results results) noexcept nogil:
-    """Ask memory for the groups to come, since the order of keys is not the one in which they lie."""
+    """Prefetch the next groups, because their order in memory is not the order of their keys."""
     cdef const ChangedGroup* group
     if results.done + 2 * GROUPS_AHEAD < results.reduction.count:
         group = group_at(results, results.done + 2 * GROUPS_AHEAD)
@@ -228,7 +236,7 @@ cdef inline void groups_ask(Results results) noexcept nogil:
 
 
 cdef size_t entry_id_write(const ReduceState* state, const ChangedGroup* group, uint8_t* out) noexcept nogil:
-    """The document id of a group's entry; its size."""
+    """Write the id of a group's index entry, which is the group's id in hexadecimal. Return its size."""
     cdef const char* digits = b"0123456789abcdef"
     cdef size_t size = GROUP_NUMBER_SIZE if state.next_group else GROUP_SIZE
     cdef size_t index

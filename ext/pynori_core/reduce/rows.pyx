@@ -1,4 +1,14 @@
-"""Open the trees of rows, and find, write and drop groups."""
+"""Opens the trees of a map-reduce index, and finds, writes and drops the records of its groups.
+
+- `reduce_keys` maps a key to the number of its group. An index of an older format lacks it, and uses the key's hash.
+- `reduce_groups` maps a group to its record and its key.
+- `reduce_rows` maps a group and a row number to a row that the map gave.
+- `reduce_partials` holds the partial results of large groups (`groups.pyx`).
+- `reduce_documents` lists the rows of each document. An index that only counts has `reduce_counted` instead.
+
+A *chunk* is 256 consecutive row numbers of a group. `dirty_note` records the chunks that have to be reduced again.
+pynori/indexes/FORMAT.md describes the bytes, and the invariants that the error messages name.
+"""
 
 from libc.stdlib cimport realloc
 from libc.string cimport memcmp, memcpy, memset
@@ -112,7 +122,7 @@ cdef size_t key_listed(const uint8_t* key, size_t size, uint8_t* out) noexcept n
 
 
 cdef int group_of(ReduceState* state, const uint8_t* key, size_t size, bint add, uint8_t* group) noexcept nogil:
-    """The group of a key. An unknown key gets the next number; `add` gives it that for good, and a row must follow."""
+    """Find a key's group. An unknown key gets the next number, which `add` makes permanent: a row must follow."""
     cdef uint8_t listed[KEY_LISTED_ROOM]
     cdef Value value
     cdef int code
@@ -148,7 +158,7 @@ cdef int group_read(ReduceState* state, const uint8_t* group, GroupRecord* recor
 
 cdef int group_write(ReduceState* state, const uint8_t* group, const GroupRecord* record, const uint8_t* key,
                      size_t key_size) noexcept nogil:
-    """`key` does not lie in the tree; NULL keeps that of an inline record."""
+    """Write a group's record. `key` must not point into the tree. NULL keeps the key of an inline record."""
     cdef uint8_t* place = finger_reserve(&state.groups, group, GROUP_SIZE, sizeof(GroupRecord) + key_size)
     if place == NULL:
         return state.trees.txn.error.code
@@ -160,7 +170,7 @@ cdef int group_write(ReduceState* state, const uint8_t* group, const GroupRecord
 
 cdef int group_update(ReduceState* state, const uint8_t* group, const GroupRecord* record,
                       const Value* key) noexcept nogil:
-    """`key` is as group_read gave it. A long one lies in pages of its own, which are not changed in place."""
+    """Rewrite a record with the key from `group_read`. A long key is copied first, as its pages are replaced."""
     cdef Output copy
     cdef int code
     if GROUP_SIZE + sizeof(GroupRecord) + key.size <= INLINE_SIZE_MAX:
@@ -173,7 +183,7 @@ cdef int group_update(ReduceState* state, const uint8_t* group, const GroupRecor
 
 
 cdef int key_drop(ReduceState* state, const uint8_t* key, size_t key_size) noexcept nogil:
-    """The key of a group that is gone."""
+    """Remove the key of a deleted group from `reduce_keys`."""
     cdef uint8_t listed[KEY_LISTED_ROOM]
     cdef int code = finger_delete(&state.keys, listed, key_listed(key, key_size, listed)) if state.next_group else OK
     return reduce_corrupt(state, b"X12 violated: no key leads to a group") if code == E_NOT_FOUND else code

@@ -1,4 +1,11 @@
-"""Put, feed and reduce the rows of one writer."""
+"""The Python interface to the rows of a map-reduce index, within one write transaction of the index.
+
+Rows arrive in one of two ways. `put` takes the rows that Python has mapped for one document. `feed` scans the
+documents after an etag and maps them without the GIL, using a `RowProgram`. A document on which the map fails gets
+no rows, and its error is kept for `take_errors`.
+
+`reduce` then recomputes the groups that have changed, and yields those whose entries Python has to write.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -75,14 +82,14 @@ cdef class ReduceStore:
         return changed
 
     def delete(self, str document_id not None):
-        """Whether it had rows."""
+        """Remove the rows of a document, and return whether it had any."""
         self.writer.live()
         mapped_clear(&self.state)
         return self.apply(document_id)
 
     def feed(self, DocumentSnapshot documents not None, str collection, uint64_t since_etag,
              RowProgram program not None, *, uint64_t documents_max=FEED_DOCUMENTS_DEFAULT, etags=None):
-        """As IndexWriter.feed, natively."""
+        """Map the documents after `since_etag` without the GIL. The arguments are those of `IndexWriter.feed`."""
         return self.walk(documents, collection, since_etag, program, documents_max, etags)
 
     def feed_tombstones(self, DocumentSnapshot documents not None, str collection, uint64_t since_etag, *,
@@ -209,7 +216,7 @@ cdef class RowProgram:
 
 
 cdef int refuse(void* program, const Item* item, const char* action, const ErrorDetail* error) noexcept nogil:
-    """Note a document that a RowProgram cannot take; what its RowsFunction returns then."""
+    """Record the error of a document, and return the code that the `RowsFunction` should return."""
     with gil:
         try:
             if len((<RowProgram>program).errors) < ERRORS_MAX:

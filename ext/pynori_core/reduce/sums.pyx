@@ -1,4 +1,8 @@
-"""Add up rows."""
+"""The reduce of an automatic map-reduce index, which adds up counts and sums.
+
+A row is a count (8 bytes), and for each summed field a `SumKind` (1 byte) and a value (8 bytes). Mapped rows,
+partial results and final results all have this form. A sum stays an integer until a double is added or it overflows.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -87,7 +91,7 @@ cdef class SumReduce(RowReduce):
         return True
 
     def pack(self, uint64_t count, sums not None):
-        """A row."""
+        """Return the bytes of a row with this count and these sums. None stands for a field without a number."""
         cdef Sums row
         cdef uint32_t index = 0
         cdef uint8_t packed[SUM_HEAD + SUM_SIZE * SUM_FIELDS_MAX]
@@ -104,7 +108,7 @@ cdef class SumReduce(RowReduce):
         return (<const char*>packed)[:sums_write(&row, self.fields, packed)]
 
     def unpack(self, bytes row not None):
-        """(count, sums)."""
+        """Return the count and the list of sums that a row holds."""
         cdef Sums sums
         cdef uint32_t index
         cdef list found = []
@@ -162,7 +166,7 @@ cdef size_t sums_write(const Sums* sums, uint32_t fields, uint8_t* out) noexcept
 
 
 cdef bint sums_add(Sums* sums, uint32_t fields, const uint8_t* row, uint64_t size) noexcept nogil:
-    """False when these bytes are no row."""
+    """Add a packed row to the sums. Return False if it has the wrong size."""
     cdef uint32_t index
     cdef int64_t integer
     cdef double number

@@ -84,7 +84,7 @@ cdef class ArrayItems:
     cdef bint write_thousandths(self, double number) noexcept:
         """Write a number of at most three decimal places, as most measurements are. Return False for any other.
 
-        Only one decimal of up to 15 digits is read as a given double, so this is the text of `json_write_double`.
+        No two decimals of up to 15 digits parse to the same double, so this is what `json_write_double` would write.
         """
         cdef double magnitude = fabs(number)
         cdef uint64_t thousandths

@@ -1,7 +1,10 @@
-"""A fold: what is known of one value over some entries.
+"""A *fold* is the running summary of one value of a time series: first, last, extremes, sum, count and spread.
 
-The entries of one chunk are taken one by one, and the folds of successive chunks are then merged. Sums of doubles
-depend on this order, and stored rollups are compared with new ones, so it must not change.
+Entries arrive in chunks. `fold_take` adds the values of one chunk to an open fold. The fold is then *closed*, and
+merged with that of the earlier chunks. Sums of doubles depend on this order, and stored rollups are compared with
+new ones, so the order must not change.
+
+An entry of a *rollup* already summarizes a period, in six columns for each original value.
 """
 
 cimport cython

@@ -1,7 +1,10 @@
-"""Divides entries into the frames of a period, and folds the entries of each frame by their key.
+"""Divides the entries of a time series into *frames*, the intervals that a query groups by, such as hours.
 
-An entry of a rollup covers a period of its own, and cannot be divided. A boundary of a frame that falls inside such an
-entry moves to the entry's end.
+A `Folder` takes the entries chunk by chunk and returns the frames that are complete. Within a frame, entries are
+grouped by an optional key, and each group has one fold (`folds.pyx`) for each value.
+
+An entry of a rollup covers a period of its own, and cannot be divided. A boundary of a frame that falls inside such
+an entry moves to the entry's end.
 """
 
 cimport cython

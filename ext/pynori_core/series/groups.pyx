@@ -1,4 +1,8 @@
-"""Computes the aggregations of each group, fills the gaps between groups by interpolation, and writes them as JSON."""
+"""Computes the aggregations of each group, fills the gaps between groups by interpolation, and writes them as JSON.
+
+A *group* is the entries of one frame that have the same key (`frames.pyx`). It becomes one JSON object, with an
+array for each aggregation. The array has one number for each value of the entries.
+"""
 
 cimport cython
 from libc.math cimport NAN, fabs, sqrt, trunc

@@ -1,4 +1,8 @@
-"""Writes a range of a stored series as JSON while its segments are decoded, and parses the ends of a range."""
+"""Writes a range of a stored series as JSON while its segments are decoded, and parses the ends of a range.
+
+`write_range` returns one piece of the JSON: its bytes, the number of entries, the time of the last one, and the time
+at which the next piece begins, or None at the end. A *marker* is an entry without values, which hides a deleted one.
+"""
 
 from libc.stdint cimport int64_t, uint64_t
 
