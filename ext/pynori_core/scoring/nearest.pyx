@@ -1,8 +1,8 @@
 """Finds the vectors in a field of an index that are most similar to a query vector, the *question*.
 
-Each index entry has a *record*, which holds its vectors in full and its *term*, a number by which the result names
-it. Each vector also has a *sketch*, a rounded copy that gives an upper bound of its similarity (*likeness*, see
-`vectors.pyx`). Sketches are clustered into *lists*. Each list has a *centre* and is stored in blocks.
+Each index entry has a *record*, which holds its vectors in full and its *term*, a hash of the field's value. Results
+are terms. Each vector also has a *sketch*, a rounded copy that gives an upper bound of its similarity (*likeness*,
+see `vectors.pyx`). Sketches are clustered into *lists*. Each list has a *centre* and is stored in blocks.
 
 The search reads the list with the nearest centre first, and begins no further list once it has compared
 `sketches_max` sketches. If the bound of a sketch shows that its entry could be among the best so far, the entry's
