@@ -1,4 +1,12 @@
-"""Finds the buckets and keys of a batch's commands, selects some of them, and exports and imports them."""
+"""Splits a batch among the shards of a database, and converts its commands to values that can go to another node.
+
+Each command has a destination. That is the bucket of its id (buckets.pxd) or one of three negative values: BUCKET_LOCAL
+(it stays on this instance), BUCKET_ANY (its id is yet to be generated, so any shard can take it) or BUCKET_ALL (a
+delete by prefix, which every shard must execute).
+
+`command_buckets` lists the destinations, and `select_commands` copies the commands for one shard into a batch of their
+own. `export_commands` turns a batch into tuples, and `import_commands` validates such tuples and rebuilds the batch.
+"""
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
@@ -22,6 +30,7 @@ cdef inline bint extends_document(const Command* command) noexcept nogil:
     return belongs_to_document(kind)
 
 
+# Return the bucket of the document that a command names, or BUCKET_LOCAL, BUCKET_ANY or BUCKET_ALL.
 cdef int command_bucket(const Command* command) noexcept nogil:
     cdef const CommandHeader* header = command.header
     if header.kind == COMMAND_DELETE_PREFIX:

@@ -1,4 +1,9 @@
-"""Computes the bucket of an id."""
+"""Computes the bucket of an id, which decides the shard that holds the document.
+
+The bucket is the XXH64 hash of the id's key (the lower-cased id) modulo BUCKET_COUNT, as in RavenDB. If the key has a
+"$" after its first character, only the part after the last "$" is hashed. So "orders/1$users/1" is in the same bucket
+as "users/1". A set of buckets is a bitmap with one bit for each bucket.
+"""
 
 from libc.stdint cimport uint64_t
 from libc.string cimport memchr
@@ -33,7 +38,7 @@ cdef size_t prefix_head_size(const uint8_t* prefix, size_t size) noexcept nogil:
 
 
 def id_bucket(str id not None) -> int:
-    """Return the bucket of an id. One that no document can have gets a bucket too, where it is then not found."""
+    """Return the bucket of an id. An invalid id gets a bucket too, and a lookup there simply finds nothing."""
     cdef uint8_t key[ID_KEY_SIZE_MAX + 8]
     cdef bytes text = id.encode("utf-8", "replace")
     if len(text) > ID_SIZE_MAX:

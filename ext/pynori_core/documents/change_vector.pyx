@@ -1,4 +1,12 @@
-"""Parse, format, compare and merge change vectors. Vectors are short: a plain double loop is the worst there is."""
+"""Parses, formats, compares and merges change vectors.
+
+A change vector is a version vector. It has an entry `tag:etag-database id` for each database that wrote the document.
+Two entries have the same *identity* if they have the same database id. The exceptions are the tags RAFT, TRXN, SINK and
+MOVE, each of which is a separate counter under that id. A *canonical* vector has one entry per identity, and is sorted
+by tag and then by database id.
+
+Vectors are short, so entries are searched linearly, and no operation costs more than two nested loops.
+"""
 
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 from libc.string cimport memcmp, memmove
@@ -91,7 +99,7 @@ cdef inline bint tag_is_counter(uint32_t tag) noexcept nogil:
 
 
 cdef inline bint entry_same(const VectorEntry* left, const VectorEntry* right) noexcept nogil:
-    """Whether two entries count the same thing: see the header's word on identity."""
+    """Return whether two entries have the same identity, as the module's docstring defines it."""
     if memcmp(left.id, right.id, DATABASE_ID_SIZE):
         return False
     return left.tag == right.tag or not (tag_is_counter(left.tag) or tag_is_counter(right.tag))
@@ -104,7 +112,7 @@ cdef inline int entry_order(const VectorEntry* left, const VectorEntry* right) n
 
 
 cdef int entry_find(const VectorEntry* entries, int count, const VectorEntry* wanted, int guess) noexcept nogil:
-    """Position of the entry of the same identity, or -1. `guess`: where it lies when both vectors have the same ids."""
+    """Return the position of the entry with the same identity as `wanted`, or -1. Position `guess` is tried first."""
     cdef int index
     if guess < count and entry_same(&entries[guess], wanted):
         return guess
@@ -115,7 +123,7 @@ cdef int entry_find(const VectorEntry* entries, int count, const VectorEntry* wa
 
 
 cdef int vector_raise(VectorEntry* entries, int count, int capacity, const VectorEntry* source) noexcept nogil:
-    """Take one entry into a canonical vector; the new count, or -1: no room."""
+    """Merge one entry into a canonical vector. Return the new number of entries, or -1 if there is no room."""
     cdef int index = entry_find(entries, count, source, 0)
     cdef VectorEntry kept = source[0]
     if index >= 0:
@@ -164,7 +172,7 @@ cdef int vector_parse(const char* text, size_t size, VectorEntry* entries, int c
 
 
 cdef bint parse_entry(const char* text, size_t size, size_t* position, VectorEntry* entry) noexcept nogil:
-    """tag ":" etag "-" id, from position on."""
+    """Parse one `tag:etag-id` at `position`, and advance `position` past it. Return False if it is malformed."""
     cdef size_t start = position[0]
     cdef size_t here = start
     cdef uint64_t etag = 0
@@ -310,7 +318,7 @@ cdef bint vector_valid(const VectorEntry* entries, int count) noexcept nogil:
     return True
 
 
-# ---- the Python face
+# ---- the Python interface
 
 cdef tuple ORDER_NAMES = ("equal", "newer", "older", "conflict")
 
@@ -353,7 +361,7 @@ def canonical_vector(str text not None) -> str:
 
 
 def compare_vectors(str left not None, str right not None) -> str:
-    """How left stands to right: "equal", "newer", "older" or "conflict". Raises: InvalidArgument."""
+    """Return whether `left` is "equal" to `right`, "newer", "older" or in "conflict". Raises: InvalidArgument."""
     cdef VectorEntry left_entries[VECTOR_ENTRIES_MAX]
     cdef VectorEntry right_entries[VECTOR_ENTRIES_MAX]
     cdef int left_count = parse_object(left, left_entries)

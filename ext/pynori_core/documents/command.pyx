@@ -1,4 +1,14 @@
-"""Make command records from Python's arguments."""
+"""Builds a batch: encodes the commands of one user transaction as flat records that the writer runs without the GIL.
+
+Each method of `Batch` validates its arguments, parses any JSON into a binary document, and appends one record to a
+buffer. command.pxd gives the layout. Everything that can be done without the database is done here, on the caller's
+thread.
+
+The *key* of an id or collection name is its lower-cased form. The *expected* change vector is the one that the stored
+document must have. The *source* change vector is the one that the document had where it comes from. An *order* is a
+struct of arguments at the start of a command's body, such as PurgeOrder; it has nothing to do with sorting. A write is
+*exact* if the cluster has agreed on its change vector, so that this database adds no entry of its own.
+"""
 
 from pynori_core.base import DueDateError
 
@@ -18,7 +28,7 @@ from pynori_core.encoding cimport (
 )
 
 cdef enum:
-    BUILDERS_KEPT = 4                  # builders that wait for the next document, so that their memory is warm
+    BUILDERS_KEPT = 4                  # idle builders that are pooled, so that their memory is reused
 
 cdef Builder* kept_builders[BUILDERS_KEPT]
 
@@ -41,7 +51,7 @@ cdef void command_decode(const uint8_t* record, Command* command) noexcept nogil
     command.body = command.expected_text + header.expected_text_size
 
 
-# ---- builders are dear to make and cheap to keep; whoever finds none makes one
+# ---- a lock-free pool of builders, which are expensive to create; if it is empty, a new one is created
 
 cdef Builder* builder_borrow() noexcept nogil:
     cdef Builder* builder
@@ -58,7 +68,7 @@ cdef Builder* builder_borrow() noexcept nogil:
 
 
 cdef void builder_return(Builder* builder) noexcept nogil:
-    """One that a large document has made large is not kept."""
+    """Put a builder back into the pool. Free it instead if the pool is full or its buffers have grown large."""
     cdef bint is_large = max(builder.capacity, builder.slot_capacity * sizeof(BuilderSlot)) > BUILDER_KEEP_BYTES_MAX
     cdef int index
     for index in range(0 if is_large else BUILDERS_KEPT):
@@ -71,7 +81,9 @@ cdef void builder_return(Builder* builder) noexcept nogil:
 # ---- making records
 
 cdef int expected_parse(CommandHeader* header, const char* text, size_t size, VectorEntry* entries) noexcept nogil:
-    """What an expected change vector asks for; more text than any vector has can be kept out of the record."""
+    """Set what the command expects from the text of a change vector.
+
+    An empty text requires that there is no document, and an invalid one never matches. Overlong text is truncated."""
     cdef int count
     if size == 0:
         header.expected = EXPECT_NONE
@@ -99,7 +111,7 @@ cdef void record_write(Output* records, CommandHeader* header, const VectorEntry
                        const uint8_t* id, const uint8_t* key, const uint8_t* collection,
                        const uint8_t* collection_key, const uint8_t* expected_text, const uint8_t* order,
                        size_t order_size, const uint8_t* body) noexcept nogil:
-    """`header.body_size` counts the order and the body behind it."""
+    """Append one record, padded to a multiple of 8 bytes. `header.body_size` includes both `order` and `body`."""
     cdef size_t size = sizeof(CommandHeader)
     size += (<size_t>header.expected_count + header.source_count) * sizeof(VectorEntry)
     size += header.id_size + header.key_size + header.collection_size + header.collection_key_size
@@ -123,7 +135,9 @@ cdef void record_write(Output* records, CommandHeader* header, const VectorEntry
 
 
 cdef inline bint has_prefix_id(const CommandParts* parts) noexcept nogil:
-    """A put that expects a stored version means the document with exactly its id, also if that ends in a separator."""
+    """Return whether the id is a prefix to which a generated number is appended.
+
+    A final "/" always makes it one. The batch's own separator does so only if no stored version is expected."""
     cdef size_t size = parts.separator.size
     if parts.id_size > 0 and parts.id[parts.id_size - 1] == c'/':
         return True
@@ -248,9 +262,9 @@ cdef int batch_room(size_t count, size_t used_bytes, size_t body_bytes, ErrorDet
 
 @cython.final
 cdef class Batch:
-    """One user transaction in the making: a buffer of simple commands, applied entirely or not at all.
+    """A buffer of commands that form one user transaction, which is applied entirely or not at all.
 
-    A batch is handed over once. Not for use by two threads at a time.
+    A batch can be submitted only once. It must not be used by two threads at a time.
     """
 
     def __cinit__(self):
@@ -274,9 +288,9 @@ cdef class Batch:
 
     @property
     def separator(self):
-        """A character besides "/" behind which the puts from now on get a number, unless they expect a change vector.
+        """A character besides "/" that marks an id as a prefix for a generated number; "" if there is none.
 
-        "": there is none. Raises: ValueError.
+        It applies to the puts added from now on, unless they expect a change vector. Raises: ValueError.
         """
         return (<char*>self.id_separator.text)[:self.id_separator.size].decode()
 
@@ -293,12 +307,12 @@ cdef class Batch:
             str source_change_vector=None, bint exact=False, uint64_t ticks=0):
         """Store a document, given as JSON text.
 
-        id: ending in "/", a number and the node's tag are put behind it; empty, a GUID takes its place.
-        expected_change_vector: None, do not care; "", must not exist.
-        source_change_vector: what the document had seen where it comes from; merged into what it gets here. `exact`:
-        the cluster has agreed on it, and this database adds no entry of its own, only what it takes the place of, in
-        whatever collection that stands. When something here has seen it already, nothing is written. ticks: when it was
-        agreed on; 0: now.
+        id: if it ends in "/", a number and the node's tag are appended. If it is empty, a GUID is used.
+        expected_change_vector: None disables the check, and "" requires that the document does not exist.
+        source_change_vector: the document's vector at its origin, which is merged into the vector that it gets here.
+        exact: the cluster has agreed on that vector. This database adds no entry of its own, and only merges in the
+        vector of the replaced version, whichever collection that is in. If something here has already seen the vector,
+        nothing is written. ticks: the time of the agreement, or 0 for now.
         Raises: JsonError, InvalidArgument, TooLarge; nothing is added then.
         """
         cdef Py_buffer text            # a memoryview would cost a tenth of a small put
@@ -385,7 +399,7 @@ cdef class Batch:
         self.add_plain(&header, NULL, key, identifier_key(text, <size_t>size, key))
 
     def check(self, id: str, expected_change_vector: str):
-        """Refuse the batch when the document has another change vector by now; "": when there is one at all.
+        """Make the batch fail unless the document has this change vector. With "", the document must not exist.
 
         Raises: InvalidArgument, TooLarge; nothing is added then.
         """
@@ -420,9 +434,9 @@ cdef class Batch:
             self.body_bytes += <size_t>len(payload)
 
     def set_position(self, str name not None, uint64_t position):
-        """Note how far somebody outside has come, in the same transaction as what he brings.
+        """Record the progress of an external data source, in the same transaction as the data that it delivers.
 
-        name: 1 to 512 bytes, case does not matter. Raises: InvalidArgument, TooLarge; nothing is added then.
+        name: 1 to 512 bytes, case-insensitive. Raises: InvalidArgument, TooLarge; nothing is added then.
         """
         self.add(COMMAND_POSITION, name, None, None, NULL, <const uint8_t*>&position, sizeof(position), NULL, 0)
 
@@ -444,7 +458,7 @@ cdef class Batch:
         self.add_plain(&header, NULL, <const uint8_t*>&order, sizeof(PurgeOrder))
 
     cdef int add_known(self, const VectorEntry* entries, int count) except -1:
-        """What the entries count has all been brought here, now that the commands before this one are done."""
+        """Add a command which records that all changes covered by these entries have arrived in this database."""
         cdef CommandHeader header
         memset(&header, 0, sizeof(CommandHeader))
         header.kind = COMMAND_KNOWN
@@ -483,7 +497,7 @@ cdef class Batch:
         self.add_resolve(id, (<const char*>&order)[:sizeof(ResolveOrder)] + bytes(vectors), body)
 
     cdef int add_resolve(self, str id, bytes order, body) except -1:
-        """The command, its document parsed."""
+        """Parse the resolved document, if there is one, and append the resolve command."""
         cdef Builder* builder
         cdef ErrorDetail error
         cdef const uint8_t[::1] text
@@ -504,6 +518,7 @@ cdef class Batch:
         finally:
             builder_return(builder)
 
+    # Append a command whose body is `order`, followed by the document in `builder` unless that is NULL.
     cdef int add_ordered(self, int kind, str id, bytes order, const Builder* builder) except -1:
         cdef CommandParts parts
         cdef ErrorDetail error

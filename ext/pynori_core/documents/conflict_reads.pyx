@@ -1,4 +1,11 @@
-"""Read conflicts, each call on its own snapshot."""
+"""Reads replication conflicts for Python: the ids that are in conflict, and the competing versions of one id.
+
+Each call takes its own snapshot. conflicts.pyx stores the etags of an id's versions, and this file loads those rows.
+
+Changing only a document's extensions gives it a new version with the same content. Such a row keeps the change vector
+and time of its content in its name field, which become `content_vector` and `content_modified`. For any other row,
+these equal its own change vector and modification time.
+"""
 
 cimport cython
 from libc.stdint cimport uint8_t
@@ -60,7 +67,7 @@ cdef int read_versions(DocumentStore store, Snapshot* snapshot, const uint8_t* k
 
 cdef int read_ids(Snapshot* snapshot, const uint8_t* after, size_t after_size, uint64_t count,
                   list found) except? -1:
-    """The ids as their newest versions spell them; `after`: a key, of which only later ones are given."""
+    """Append up to `count` conflicted ids whose keys sort after `after`, each spelled as in its newest version."""
     cdef uint64_t etags[CONFLICT_VERSIONS_MAX]
     cdef uint8_t behind[ID_KEY_SIZE_MAX + 1]
     cdef Cursor cursor
@@ -70,7 +77,7 @@ cdef int read_ids(Snapshot* snapshot, const uint8_t* after, size_t after_size, u
     cdef int code
     for index in range(after_size):
         behind[index] = after[index]
-    behind[after_size] = 0             # no key is between one and itself with a zero behind
+    behind[after_size] = 0             # appending a zero byte gives the smallest key that is greater
     code = conflict_seek(&cursor, &snapshot.tables, behind, after_size + 1 if after_size else 0)
     while code == OK and <uint64_t>len(found) < count:
         code = conflict_at(&cursor, &snapshot.tables, etags, &versions)
@@ -82,6 +89,7 @@ cdef int read_ids(Snapshot* snapshot, const uint8_t* after, size_t after_size, u
     return OK if code == E_NOT_FOUND else code
 
 
+# With `of_one`, return the versions of the id `text`. Otherwise return up to `count` conflicted ids after `text`.
 cdef list read_conflicts(DocumentStore store, str text, bint of_one, uint64_t count):
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     cdef Snapshot snapshot

@@ -1,4 +1,9 @@
-"""Read, write and walk the lists of versions."""
+"""Stores the list of competing versions for each id that has a replication conflict.
+
+The versions themselves are rows of the items table. Their list is in the tree "database". Its key is "conflict/"
+followed by the key of the id, and its value is an array of at least two etags (u64) in ascending order.
+`conflict_seek`, `conflict_step` and `conflict_at` iterate over all lists.
+"""
 
 from libc.string cimport memcmp, memcpy
 
@@ -17,6 +22,7 @@ cdef inline size_t full_key(uint8_t* target, const uint8_t* key, size_t key_size
     return CONFLICT_PREFIX_SIZE + key_size
 
 
+# Copy the etags out of a stored list. A wrong size or order is reported as corruption.
 cdef int take_etags(DocumentTables* tables, const Value* value, uint64_t* etags, int* count) noexcept nogil:
     cdef int index
     count[0] = <int>(value.size // sizeof(uint64_t)) if value.size <= CONFLICT_VERSIONS_MAX * sizeof(uint64_t) else 0
@@ -49,6 +55,7 @@ cdef int conflict_delete(DocumentTables* tables, const uint8_t* key, size_t key_
     return tree_delete(&tables.database, full, full_key(full, key, key_size))
 
 
+# Return the result of a cursor movement, or E_NOT_FOUND if the cursor has left the keys that begin with PREFIX.
 cdef inline int still_inside(const Cursor* cursor, int code) noexcept nogil:
     if code != OK:
         return code

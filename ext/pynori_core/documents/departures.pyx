@@ -1,4 +1,14 @@
-"""Note, find and forget departures."""
+"""Records, finds and purges departures, which say that a document id has left a collection.
+
+A reader that follows one collection learns of a deletion from its tombstone. If the id is then reused in another
+collection, the new row replaces the tombstone, and that reader would miss the deletion. A *departure* prevents this by
+keeping the etag of the new row for the old collection. An id has at most one departure per collection, and departures
+are purged together with tombstones.
+
+Each departure has two entries in the tree "collections", with big-endian numbers. BY_ETAG maps (collection number,
+etag) to the id, for reading in etag order. BY_KEY maps (collection number, key of the id) to the etag, so that an
+earlier departure of the id can be found and replaced.
+"""
 
 from libc.string cimport memcpy
 

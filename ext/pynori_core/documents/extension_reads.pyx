@@ -1,4 +1,9 @@
-"""Extensions for Python: the work behind the methods of a DocumentSnapshot, each over a view that is entered."""
+"""Implements the methods of DocumentSnapshot that list extensions.
+
+An *extension* is a row that is stored beside a document, such as a revision, a counter or an attachment
+(extensions.pyx). A *view* is one call's private copy of a snapshot (snapshot.pyx). The caller must have entered the
+snapshot, so that it stays open while these functions run.
+"""
 
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memcpy
@@ -8,7 +13,7 @@ from pynori_core.trees cimport RowScan, scan_next, scan_start
 
 
 cdef int extensions_begin(ExtensionWalk* walk, Snapshot* view, uint8_t kind, str id, bytes prefix) except -1:
-    """Nothing is found under what is too long for an id: it is taken as the empty one."""
+    """Start a walk over an id's extensions. An overlong id, or one with a zero byte, is treated as the empty id."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     cdef Text text = text_of(id)
     cdef size_t size = identifier_key(text.data, text.size, key) if text.size <= ID_SIZE_MAX and "\0" not in id else 0
@@ -16,12 +21,14 @@ cdef int extensions_begin(ExtensionWalk* walk, Snapshot* view, uint8_t kind, str
     return 0
 
 
+# Return True for OK and False for E_NOT_FOUND. Raise an exception for any other code.
 cdef bint extensions_found(Snapshot* view, int code) except -1:
     if code != OK and code != E_NOT_FOUND:
         raise snapshot_exception(view, code)
     return code == OK
 
 
+# Skip `start` extensions without reading their rows, then return up to `count`, ending at the name `last`.
 cdef list extensions_list(DocumentStore store, Snapshot* view, ExtensionWalk* walk, bytes last, uint64_t start,
                           uint64_t count, ItemForm form):
     cdef list found = []
@@ -42,7 +49,9 @@ cdef list extensions_list(DocumentStore store, Snapshot* view, ExtensionWalk* wa
 
 
 cdef list extensions_owners(Snapshot* view, uint8_t kind, str after, uint64_t count):
-    """One seek for each id: a 1 in the place of the zero behind its key lies behind all its names."""
+    """Return up to `count` ids after `after` that have extensions of this kind.
+
+    Each id costs one seek: replacing the zero byte after its key with 1 skips all the names of its extensions."""
     cdef ExtensionWalk walk
     cdef list found = []
     while <uint64_t>len(found) < count:
@@ -52,7 +61,7 @@ cdef list extensions_owners(Snapshot* view, uint8_t kind, str after, uint64_t co
         walk.key[walk.key_size - 1] = 1
         walk.sought = True
         walk.is_foreign = False
-        walk.prefix_size = 2
+        walk.prefix_size = 2  # match only KEY_OF_EXTENSION and the kind, so that any id is found
         if not extensions_found(view, extension_next(&walk)):
             break
         after = decode(walk.item.id, walk.item.header.id_size)

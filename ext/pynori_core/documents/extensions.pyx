@@ -1,4 +1,13 @@
-"""Keys of extensions, walks over them, their sets, and their names in a document's metadata."""
+"""Validates, indexes and iterates over extensions: revisions, attachments, counters and time series.
+
+An extension is a row of the items table that is identified by a kind, an id and a name. A row without a body is a
+deletion. Its key in the index of ids is KEY_OF_EXTENSION, the kind, the lower-cased id, a zero byte and the name. So
+the extensions of one kind and id are adjacent and sorted by name, and a *walk* is a cursor over that range. A revision
+has a second key, under KEY_OF_VECTOR, by which it is found from its change vector.
+
+The last section rewrites the lists of extensions that a document has in its `@metadata`. pynori/documents/EXTENSIONS.md
+describes the formats.
+"""
 
 from libc.stdint cimport uint32_t
 from libc.string cimport memcmp, memcpy, memset, strlen
@@ -14,7 +23,7 @@ from pynori_core.trees cimport (
     set_remove, table_delete, table_find, table_index_delete, table_index_put, table_row,
 )
 
-# By kind, set by the file that knows its format; NULL: any bytes will do.
+# The validator of each kind, which is registered by the file that knows its format. NULL accepts any bytes.
 cdef ExtensionValid EXTENSION_VALID[11]  # ITEM_KINDS
 
 
@@ -158,7 +167,7 @@ cdef inline int extension_next_key(ExtensionWalk* walk) noexcept nogil:
 
 
 cdef int extension_next_place(ExtensionWalk* walk) noexcept nogil:
-    """Go to the name that is sought, or to the end of the prefix at which the walk begins, if that comes later."""
+    """Position the cursor for the first step: at the sought name, or at the start of the prefix if that comes later."""
     cdef int order = 0
     cdef int code
     if walk.is_foreign:
@@ -234,7 +243,9 @@ cdef int extension_unlink(DocumentTables* tables, const uint8_t* key, size_t key
 # ---- revisions
 
 cdef void revision_name(uint64_t last_modified, const VectorEntry* vector, int count, uint8_t* name) noexcept nogil:
-    """Time, then the sum of the etags, which is higher in a version that has seen another one, then a hash."""
+    """Build a revision's name, which sorts by time, then by the sum of the etags, then by a hash of the vector.
+
+    The sum breaks ties correctly, because it is higher in a version that has seen another one."""
     cdef uint64_t total = 0
     cdef int index
     for index in range(count):
@@ -245,7 +256,7 @@ cdef void revision_name(uint64_t last_modified, const VectorEntry* vector, int c
 
 
 cdef void revision_vector_key(const uint8_t* key, size_t key_size, uint8_t* target) noexcept nogil:
-    """The sum comes first, so that new revisions are neighbours."""
+    """Build a revision's second key from its main key. The etag sum is first, so new revisions are adjacent."""
     cdef const uint8_t* name = key + key_size - REVISION_NAME_SIZE
     target[0] = KEY_OF_VECTOR
     memcpy(target + 1, name + 8, 16)

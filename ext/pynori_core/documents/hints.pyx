@@ -1,7 +1,15 @@
-"""Find, keep, grow and shrink.
+"""A cache from the hash of a document id to the location of its row, which saves a descent of the index of ids.
 
-A hint is two words, each read and written whole: 24 bits of the hash and 40 of the row id; 7 bits of the hash, 44 of
-the page, 13 of the offset. What does not fit is not kept. A first word of 0 is an empty place: row ids begin at 1.
+An entry is called a *hint*. The reader verifies it: the row must be alive in its snapshot and have the wanted id. A
+stale or torn hint therefore only costs a normal lookup, so hints are never invalidated and lookups take no lock.
+
+Each database has a hash table with four hints to a bucket. When the table is three quarters full, an empty one of four
+times the size replaces it, within a limit for the whole process. An idle database returns to its first table. A
+replaced table gives up its pages but stays mapped, because a reader may still be using it.
+
+A hint is two words, each read and written atomically. The first has 24 bits of the hash and 40 of the row id. The
+second has 7 bits of the hash, 44 of the page and 13 of the offset. A location that does not fit is not cached. A first
+word of 0 marks an empty slot, since row ids begin at 1.
 """
 
 from libc.stdint cimport UINT64_MAX
@@ -38,17 +46,17 @@ cdef ForkMark listed_fork_mark
 
 
 def limit_hints(uint64_t size_bytes=UINT64_MAX):
-    """Let no table grow when those of all databases would then take more."""
+    """Limit the memory of all databases' hint tables: a table does not grow if the total would exceed this size."""
     atomic_store64(&grown_bytes_max, size_bytes)
 
 
 def hints_memory():
-    """The bytes that count towards this limit."""
+    """Return the number of bytes that count towards the limit of `limit_hints`."""
     return atomic_load64(&grown_bytes)
 
 
 def release_quiet_hints():
-    """Let the databases that nobody has read by id since the last call begin anew with their first table. Blocks."""
+    """Reset each database that has had no read by id since the last call to its smallest table. Blocks."""
     cdef Hints* hints
     with nogil:
         mutex_lock(&listed_mutex)
@@ -95,7 +103,7 @@ cdef void hints_release(Hints* hints) noexcept nogil:
 
 
 cdef void hints_forget_all(void* argument) noexcept nogil:
-    """After a fork."""
+    """Reset the list of tables and the memory count in the child of a fork."""
     global listed_hints, inherited_owners
     listed_hints, inherited_owners = NULL, hints_owners
     atomic_store64(&grown_bytes, 0)
@@ -121,7 +129,7 @@ cdef bint hints_find(Hints* hints, uint64_t hash, Hint* hint) noexcept nogil:
     cdef int place
     if table == NULL:
         return False
-    if not atomic_load32(&hints.is_used):      # a store each time would pass the line between processors
+    if not atomic_load32(&hints.is_used):      # storing every time would bounce the cache line between CPUs
         atomic_store32(&hints.is_used, True)
     bucket = bucket_of(table, hash)
     for place in range(PLACES):
@@ -161,7 +169,7 @@ cdef void hints_keep(Hints* hints, uint64_t hash, const Hint* hint) noexcept nog
             break
         place += 1
     if place == PLACES:
-        place = <int>(hint.row_id & (PLACES - 1))      # any of them: one that is missed comes back
+        place = <int>(hint.row_id & (PLACES - 1))      # evict any hint; its next miss stores it again
     # The second word first: then a reader that finds the new first word finds its own second one.
     atomic_store64(bucket + 2 * place + 1,
                    second_tag(hash) << (PAGE_BITS + OFFSET_BITS) | hint.page << OFFSET_BITS | hint.offset)
@@ -207,7 +215,9 @@ cdef HintTable* table_after(HintTable* full) noexcept nogil:
 
 
 cdef void change_table(Hints* hints, HintTable* table) noexcept nogil:
-    """With the mutex held. Who is still in the table before finds zeros, or leaves a hint there: both are harmless."""
+    """Switch to another table, and discard the pages of the old one. The caller holds the mutex.
+
+    A thread that is still in the old table reads zeros or leaves a hint there, and both are harmless."""
     cdef HintTable* left = hints.table
     if table == NULL or table == left:
         return
@@ -219,7 +229,7 @@ cdef void change_table(Hints* hints, HintTable* table) noexcept nogil:
 
 
 cdef HintTable* grow(Hints* hints, HintTable* full) noexcept nogil:
-    """The table that takes the place of `full`, empty; the one that is there when another thread was first."""
+    """Replace `full` with the next larger table, unless another thread was first. Return the current table."""
     cdef HintTable* table
     mutex_lock(&hints.mutex)
     if hints.table == full:

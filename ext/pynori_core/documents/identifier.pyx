@@ -1,4 +1,10 @@
-"""Check ids, make their keys, tell their spelling."""
+"""Validates document ids, converts them to the keys under which they are indexed, and generates GUIDs.
+
+Ids are case-insensitive. An id is stored as it was written, and is looked up by its *key*, which is the id with each
+character lower-cased. Its *spelling* is a 64-bit mask of the bytes that are ASCII capitals. If the id differs from its
+key in nothing else, key and spelling reproduce it, so a deletion can write the tombstone's id without reading the old
+row.
+"""
 
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 
@@ -148,7 +154,7 @@ def key_of(str id not None) -> bytes:
 
 
 def guid() -> str:
-    """A random GUID as text, as documents get it that are put without an id."""
+    """Return a random GUID as a string, like those given to documents that are stored without an id."""
     cdef char text[GUID_TEXT_SIZE]
     if not identifier_guid(text):
         raise OSError("cannot get random bytes from the system")

@@ -1,4 +1,12 @@
-"""Parse include paths, walk documents along them, and keep the set of what was found."""
+"""Collects the ids of the documents that a load should include, by following include paths through documents.
+
+A path such as `lines[].product` names properties whose values are ids. It may add a prefix to each value, as in
+`foo(customers/)`, or a suffix, as in `foo[{0}/address]`. Arrays are always searched element by element. `$Values`, or
+`[]` after an object, searches all properties of that object, and `$Keys` takes their names as the ids.
+
+The ids go into an IncludeSet, a hash set of lower-cased ids with linear probing. `is_asked` marks an id that the load
+requested directly, so that it is not returned again as an include.
+"""
 
 from libc.stdio cimport snprintf
 from libc.stdlib cimport calloc, free, realloc
@@ -140,7 +148,9 @@ cdef void include_collect(IncludeSet* found, const uint8_t* body, size_t size, c
 
 cdef void include_walk(IncludeSet* found, const BlittableValue* value, const IncludePath* path,
                        int segment, bint is_entered) noexcept nogil:
-    """is_entered: the path has `[]` behind this value. Each step goes one container down, which bounds recursion."""
+    """Follow the path from `segment` on within `value`, and add the ids at its end.
+
+    is_entered: the path has `[]` after this value. Each call descends one container, which bounds the recursion."""
     cdef BlittableValue child
     cdef uint32_t index
     if value.type == BLITTABLE_ARRAY:
@@ -195,7 +205,7 @@ cdef void include_name(IncludeSet* found, const BlittableValue* value, const Inc
 
 
 cdef void include_text(IncludeSet* found, const uint8_t* text, size_t size, const IncludePath* path) noexcept nogil:
-    """Add a text with the path's prefix or suffix, and as it stands."""
+    """Add a string as an id, both with the path's prefix or suffix and unchanged."""
     cdef uint8_t id[ID_SIZE_MAX]
     if path.prefix_size and path.prefix_size + size <= ID_SIZE_MAX:
         memcpy(id, path.prefix, path.prefix_size)

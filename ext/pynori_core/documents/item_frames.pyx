@@ -1,4 +1,15 @@
-"""Put items into frames, snapshot by snapshot; check frames and make commands of them."""
+"""Serializes items into frames for replication, and turns received frames into commands.
+
+An *item* is a row of the database: a document, a tombstone, or an extension such as a revision or counter. A *frame* is
+a byte string with whole user transactions in etag order; item_frames.pxd gives the layout. `outgoing` builds one from a
+snapshot and omits what the receiver already has. If a transaction does not fit, it is removed again and begins the next
+frame. `add_frame` validates every field of a received frame and appends its items to a batch.
+
+A *plain* receiver runs a version of Pynori that knows no extensions. An *interim* version is a document version that a
+later transaction has replaced; it is sent from its revision. A *boundary* is a time series segment without a body,
+which announces that a segment of that name follows in a later frame. A *content version* (tables.pxd) travels in the
+name field of a document.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -181,11 +192,11 @@ cdef bint made_by_cluster_there(const Sender* sender, const Item* item, const Ve
 
 
 cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* vector, int count) noexcept nogil:
-    """Whether the receiver has it, or something newer, or it never travels.
+    """Return whether an item is omitted: the receiver has it or something newer, or it is never replicated.
 
-    A change vector does not tell who has an item that a rule has made: the item has no entry of its own in it. A
-    version in conflict may be a deletion that the receiver has dropped since: it has to hear of it again, beside the
-    other version.
+    A change vector cannot show who has an item that a rule has created, because the item has no entry of its own in it.
+    A version in conflict may be a deletion that the receiver has dropped since, so it must be sent again together with
+    the other version.
     """
     cdef uint8_t travels = kind_traits(item.header.kind).travels
     if item.header.flags & ITEM_FROM_INDEX or (sender.buckets != NULL and is_for_another_shard(sender, item)):
@@ -211,7 +222,7 @@ cdef bint skipped(const Sender* sender, const VectorEntry* vector, int count) no
 
 
 cdef bint made_there(const Sender* sender, const VectorEntry* vector, int count) noexcept nogil:
-    """Whether the receiver makes the same by itself of what the cluster has agreed on, upon what it has already."""
+    """Return whether the receiver produces this version itself, by applying a cluster-wide transaction to its data."""
     cdef VectorEntry rest[VECTOR_ENTRIES_MAX]
     cdef int left
     memcpy(rest, vector, <size_t>count * sizeof(VectorEntry))
@@ -233,7 +244,9 @@ cdef inline bint may_have_boundary(const Sender* sender, const Item* item) noexc
 
 
 cdef bint has_room(const Sender* sender, const Item* item) noexcept nogil:
-    """Revisions, and deletions of what documents carry, can make a transaction of any size: it is split then."""
+    """Return whether the item fits the receiver's hard limits.
+
+    Revisions and deletions of extensions can make a transaction arbitrarily large. Such a transaction is split."""
     cdef uint64_t copies = 1 + (may_have_interim(item) or may_have_boundary(sender, item))
     return sender.items == 0 or (
         sender.items + copies <= (PLAIN_FRAME_ITEMS_MAX if sender.plain else <uint64_t>FRAME_ITEMS_MAX)
@@ -249,7 +262,7 @@ cdef void send_begin_txn(Sender* sender, uint64_t user_txn) noexcept nogil:
 
 
 cdef bint send_overflows(const Sender* sender) noexcept nogil:
-    """The transaction that is being written does not fit behind those before it."""
+    """Return whether the current transaction exceeds the frame's limits and is not the first one in the frame."""
     return sender.begin_items > 0 and (sender.items > sender.items_max or sender.output.size > sender.bytes_max)
 
 
@@ -262,7 +275,7 @@ cdef void send_undo_txn(Sender* sender) noexcept nogil:
 
 
 cdef int send_stop_plain(Sender* sender) noexcept nogil:
-    """A receiver that knows no extensions gets all before the first one, and the rest when it does."""
+    """End the frame before the first transaction that a plain receiver cannot read. Fail if nothing precedes it."""
     send_undo_txn(sender)
     sender.version = FRAME_VERSION
     if sender.last_etag > sender.since:
@@ -273,7 +286,7 @@ cdef int send_stop_plain(Sender* sender) noexcept nogil:
 
 
 cdef int send_items(Sender* sender) noexcept nogil:
-    """Whole user transactions, up to the bounds; of the first one as much as a receiver takes at once."""
+    """Append whole user transactions up to the limits. Only the first may exceed them, or be split by `has_room`."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef RowScan scan
     cdef Item item
@@ -314,7 +327,7 @@ cdef int send_items(Sender* sender) noexcept nogil:
 
 
 cdef int send(Sender* sender, VectorEntry* vector, int* vector_count) noexcept nogil:
-    """The frame with its header; `vector`: of the database at the moment of the snapshot."""
+    """Build the whole frame, and set `vector` to the database's change vector in the snapshot."""
     cdef FrameHeader header
     cdef DatabaseState state
     cdef int code
@@ -366,7 +379,7 @@ cdef bytes frame_contents(const Output* frame):
 
 @cython.final
 cdef class Outgoing:
-    """Items of one snapshot for another instance, and how far they reach."""
+    """A frame for another instance, and the position in the item stream that it reaches."""
     cdef readonly bytes frame
     cdef readonly bytes contents       # that the receiver needs before the frame: digest and size (u64) of each
     cdef readonly Py_ssize_t items
@@ -383,15 +396,16 @@ cdef class Outgoing:
 def outgoing(DocumentStore store not None, uint64_t since, str skip not None, uint64_t items_max, uint64_t bytes_max,
              str own not None="", bint plain=False, uint64_t until_ticks=0, uint64_t until_etag=0,
              uint8_t frame_version=FRAME_VERSION_CONTENT, bytes buckets=None):
-    """The items behind the etag `since` that a receiver does not have, whose change vector is `skip`.
+    """Return a frame of the items after the etag `since`, without those that the change vector `skip` covers.
 
-    Whole user transactions, at least one and else at most `items_max` items and `bytes_max` bytes. `last_etag` is where
-    to go on; `ended`: there was nothing behind it, and `vector` is what the database had seen then. own: entries of
-    the counters of cluster-wide transactions, from which on the receiver applies them by itself. plain: it knows no
-    extensions. until_ticks: unless 0, the frame ends before the first transaction behind `until_etag` with a later
-    change, and may be empty. frame_version: the latest that the receiver reads, unless it is plain. buckets: those of a
-    receiver that is a shard. Blocks without the GIL.
-    Raises: InvalidArgument, VersionError (an extension is next, and `plain`), CorruptError.
+    The frame holds whole user transactions: the first one, and more within `items_max` items and `bytes_max` bytes. The
+    next call continues from `last_etag`. If `ended` is set, nothing followed, and `vector` is the database's vector
+    then.
+    own: the counters of cluster-wide transactions from which on the receiver applies those transactions itself.
+    plain: the receiver knows no extensions. Otherwise `frame_version` is the latest format that it reads.
+    until_ticks: unless 0, the frame ends before the first transaction after `until_etag` with a later change, and may
+    be empty. buckets: the receiver's buckets, if it is a shard.
+    Blocks without the GIL. Raises: InvalidArgument, VersionError (an extension is next, and `plain`), CorruptError.
     """
     cdef Sender sender
     cdef Snapshot snapshot
@@ -469,6 +483,7 @@ cdef int frame_open(const uint8_t* frame, size_t size, uint32_t* items, ErrorDet
     return OK
 
 
+# Validate the item at `position`, point `parts` into it, and advance `position` to the next item.
 cdef int frame_read(const uint8_t* frame, size_t size, size_t* position, VersionParts* parts,
                     ErrorDetail* error) noexcept nogil:
     cdef size_t here = position[0]
@@ -546,6 +561,7 @@ cdef int check_parts(const VersionParts* parts, size_t here, ErrorDetail* error)
     return OK
 
 
+# Return whether the document's `@collection` matches the collection name of its item, ignoring case.
 cdef bint states_collection(const VersionParts* parts) noexcept nogil:
     cdef uint8_t stated_key[ID_KEY_SIZE_MAX]
     cdef uint8_t key[ID_KEY_SIZE_MAX]

@@ -1,4 +1,13 @@
-"""Open a database's environment, take snapshots of it, turn rows into JSON and into small Python objects."""
+"""Defines DocumentStore, which owns the storage environment of one database, and the basic reads on it.
+
+An *item* is a row of the items table, such as a document or a tombstone. This file opens and closes the environment,
+begins snapshots (read transactions), finds a document by its key, and converts items to JSON, StoredDocument or
+StreamItem. An ItemForm says how much JSON is wanted: all of it, only the metadata, or none (a *head*).
+
+Every use of the environment is enclosed in `store_enter` and `store_leave`, which count the users. `close` rejects new
+users, and raises Busy while any remain. Short reads keep the GIL, because getting it back could cost an event loop far
+more time than the read itself.
+"""
 
 from pynori_core.base import ForeignId
 
@@ -74,7 +83,7 @@ cdef class DocumentStore:
         self.bucket_bitmap = buckets
 
     def close(self):
-        """Let the files go. Raises: Busy while a read or a stream is under way; reads are refused from then on."""
+        """Close the files. Raises Busy while a read or a stream is in progress, but new reads are refused even then."""
         cdef ErrorDetail error
         cdef Env* env = self.env
         cdef int code
@@ -110,7 +119,7 @@ cdef class DocumentStore:
 
     @property
     def failure(self):
-        """What ended all writing, as the exception that writers get; None while all is well."""
+        """The exception that has stopped all writing, as writers receive it, or None if there is none."""
         cdef ErrorDetail failure
         store_enter_or_raise(self)
         env_failure(self.env, &failure)
@@ -149,7 +158,7 @@ cdef class DocumentStore:
         return PyUnicode_DecodeASCII(text, <Py_ssize_t>vector_format(entries, count, text), NULL)
 
     def position(self, str name not None) -> int:
-        """What Batch.set_position noted last under a name; 0 when nothing was."""
+        """Return the last value that Batch.set_position stored under this name, or 0 if there is none."""
         cdef Snapshot snapshot
         cdef uint8_t key[ID_KEY_SIZE_MAX]
         cdef bytes text = name.encode()
@@ -271,6 +280,7 @@ cdef int store_make_tables(Env* env, const uint8_t* database_id, uint32_t tag, D
     return code
 
 
+# Open the tables of an existing database, and migrate keys of an older format if it has any (old_keys.pyx).
 cdef int store_read_tables(Env* env, uint32_t tag, DocumentTables* tables, ErrorDetail* error) noexcept nogil:
     cdef Txn txn
     cdef Output old_keys
@@ -353,7 +363,7 @@ cdef int store_state(DocumentStore store, Snapshot* snapshot, DatabaseState* sta
 
 
 cdef Output* store_take_output(DocumentStore store) except NULL:
-    """An empty Output, warm if one waits; goes back with store_keep_output."""
+    """Return an empty Output, reusing the store's spare one if possible. Give it back with `store_keep_output`."""
     cdef Output* output = <Output*>atomic_load_pointer(&store.kept_output)
     if output != NULL and compare_swap_pointer(&store.kept_output, output, NULL):
         output_clear(output)
@@ -468,7 +478,7 @@ cdef int snapshot_row(Snapshot* snapshot, const IndexEntry* entry, Item* item) n
 
 
 cdef bint hinted(Snapshot* snapshot, const uint8_t* key, size_t key_size, uint64_t hash, Item* item) noexcept nogil:
-    """Whether the hint leads to the living document of this key; then `item` is it."""
+    """Return whether a cached hint (hints.pyx) leads to the live document with this key. If so, fill in `item`."""
     cdef uint8_t own_key[ID_KEY_SIZE_MAX]
     cdef Hint hint
     cdef Value row
@@ -478,13 +488,13 @@ cdef bint hinted(Snapshot* snapshot, const uint8_t* key, size_t key_size, uint64
     if not set_contains(&snapshot.tables.items, SET_ALL, hint.row_id) \
             or table_row(&snapshot.tables.items, hint.row_id, hint.page, hint.offset, &row) != OK \
             or item_decode(&snapshot.txn, hint.row_id, &row, item) != OK:
-        return False               # what is wrong, the way down the tree tells
+        return False               # the normal lookup in the index reports any damage
     return item.header.kind == ITEM_DOCUMENT and item.header.id_size <= ID_SIZE_MAX \
         and identifier_key(item.id, item.header.id_size, own_key) == key_size and memcmp(own_key, key, key_size) == 0
 
 
 cdef int no_document(Snapshot* snapshot, const IndexEntry* entry) noexcept nogil:
-    """Why an id with an index entry has no document that can be read."""
+    """Return the error code for an index entry that is not a document: a conflict, not found, or corruption."""
     cdef uint8_t kind = (<const Cover*>entry.cover).kind
     if kind == ITEM_CONFLICT:
         error_set(&snapshot.txn.error, E_CONFLICT, b"the document has an unresolved conflict")
@@ -554,7 +564,7 @@ cdef str time_object(uint64_t ticks):
 
 @cython.final
 cdef class StoredDocument:
-    """A document as read: a copy of what is stored, of which each part is made when it is asked for."""
+    """A copy of a document's stored row. Its properties are decoded on demand."""
 
     @property
     def id(self) -> str:
@@ -577,7 +587,7 @@ cdef class StoredDocument:
 
     @property
     def size_bytes(self) -> int:
-        """Of the body as it is stored; a head knows it too."""
+        """The size of the stored body, which is known even if the body was not read."""
         return self.item.body_size
 
     @property
@@ -623,7 +633,7 @@ cdef class StreamItem:
 
 cdef bytes item_json(DocumentStore store, const DocumentTables* tables, const Item* item, ItemForm form,
                      char* vector_text, size_t* vector_size):
-    """The item's JSON, and its change vector's text where that is wanted."""
+    """Return the item's JSON. Also write its change vector to `vector_text`, unless that is NULL."""
     cdef Output* output
     cdef bytes json = b""
     cdef int code

@@ -1,8 +1,12 @@
-"""The table of kinds for Python."""
+"""Exposes the table of item kinds to Python.
+
+Every row has a kind, such as document, tombstone or revision. The table KINDS, which kinds.pxd declares, holds the
+traits of each kind: what its rows contain, which sets they are in, and whether they are replicated.
+"""
 
 
 def item_kinds():
-    """By number, what the table says of each kind; the names are bytes."""
+    """Return a dict from the number of each kind to its traits. Names in the traits are bytes."""
     return {kind: KINDS[kind] for kind in range(1, ITEM_KINDS)}
 
 

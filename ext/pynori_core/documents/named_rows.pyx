@@ -1,4 +1,12 @@
-"""Take the bodies of counters and attachments apart, and judge those that come from outside."""
+"""Decodes and validates the rows of counters, attachments and attachment contents.
+
+A row's name is the lower-cased name of its counter or attachment, and the body repeats it in the user's spelling. A
+counter's body has a *share* for each database that has changed it, sorted by database id. An attachment's body has the
+digest and size of its content, the name and the content type. The content itself is stored in rows called *chunks*. An
+empty body is a deletion. pynori/documents/EXTENSIONS.md gives the layouts.
+
+The `*_valid` functions are registered in EXTENSION_VALID, and check rows from outside, such as replicated ones.
+"""
 
 from libc.stdint cimport uint32_t
 from libc.string cimport memchr, memcmp, memset
@@ -71,7 +79,7 @@ cdef bint content_listed(const BlittableValue* attachments, size_t index, Conten
 
 
 cdef bint spells_name(const uint8_t* text, size_t size, const uint8_t* name, size_t name_size) noexcept nogil:
-    """Whether a text is a spelling of the name of a row."""
+    """Return whether `text` is valid UTF-8 whose lower-cased form is the row's name."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     return 0 < size <= ID_SIZE_MAX and utf8_valid(text, size) == size \
         and identifier_key(text, size, key) == name_size and memcmp(key, name, name_size) == 0

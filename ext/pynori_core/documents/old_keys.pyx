@@ -1,4 +1,11 @@
-"""Find and move the keys of ids that were made by an older rule."""
+"""Migrates the keys of ids that contain U+0130, the capital I with a dot, when an older database is opened.
+
+An id is indexed by its key, which is its lower-cased form. Table formats 1 to 3 lowered U+0130 to a plain "i", so two
+different ids could share a key. From format 4 on, the letter stays unchanged. A *dotted* text is one that contains it.
+
+`old_keys_find` scans the index of ids for affected keys. `old_keys_move` then rewrites their index entries, conflict
+lists and departures in one transaction. A collection with a dotted name keeps its old key and gets the new one too.
+"""
 
 from libc.string cimport memchr, memcmp, memcpy
 
@@ -24,7 +31,7 @@ cdef bint is_dotted(const uint8_t* text, size_t size) noexcept nogil:
 
 
 cdef size_t without_dots(uint8_t* key, size_t size) noexcept nogil:
-    """Turn a key into that of the old rule, in place; its size."""
+    """Convert a key to the old format in place, and return its new size."""
     cdef size_t index = 0
     cdef size_t written = 0
     while index < size:
@@ -54,7 +61,7 @@ cdef bint old_keys_equal(const uint8_t* left, size_t left_size, const uint8_t* r
 
 
 cdef bint entry_item(DocumentTables* tables, const IndexEntry* entry, Item* item) noexcept nogil:
-    """The row of an index entry, when it is readable and its id has the letter."""
+    """Read the row of an index entry into `item`. Return whether it is readable and its id is dotted."""
     cdef Value row
     if table_row(&tables.items, entry.row_id, entry.page, 0, &row) == OK \
             and item_decode(tables.items.txn, entry.row_id, &row, item) == OK:
@@ -88,7 +95,7 @@ cdef int old_keys_find(DocumentTables* tables, Output* found) noexcept nogil:
 
 
 cdef bint has_dotted_names(DocumentTables* tables) noexcept nogil:
-    """Whether the name of a collection or the id of a departure has the letter. What cannot be read has none."""
+    """Return whether any collection name or departure id is dotted. Read errors count as no match."""
     cdef DatabaseState state
     cdef CollectionRecord record
     cdef Departure departure
@@ -151,8 +158,10 @@ cdef int move_entry(DocumentTables* tables, const uint8_t* old, size_t old_size)
 
 
 cdef int move_departures(DocumentTables* tables) noexcept nogil:
-    """Those of ids with the letter are found by the new key. Where id and row differ in it, the departure is dropped:
-    its key leads nowhere now."""
+    """Give the departures of dotted ids their new keys.
+
+    A departure is dropped if its id and its row differ in this letter, because its key no longer leads to a row.
+    """
     cdef uint8_t id[ID_SIZE_MAX]
     cdef uint8_t old[ID_KEY_SIZE_MAX]
     cdef uint8_t key[ID_KEY_SIZE_MAX]
@@ -178,7 +187,7 @@ cdef int move_departures(DocumentTables* tables) noexcept nogil:
 
 
 cdef int add_names(DocumentTables* tables, uint32_t collections) noexcept nogil:
-    """Collections with the letter in their name get the new key beside the old one."""
+    """Register each collection with a dotted name under its new key, in addition to the old one."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     cdef CollectionRecord record
     cdef const uint8_t* name

@@ -1,4 +1,9 @@
-"""Make Python's results and exceptions from what the writer left of a batch."""
+"""Converts the outcome of a batch into Python results or an exception.
+
+The writer runs without the GIL, so it leaves plain data: a buffer of result records (command.pxd), or a CommandFailure
+with the index of the command that failed. A CommandResult points into that buffer, which all results of a batch share
+and keep alive through a ResultsMemory. `Applied` summarizes the results of a replicated frame.
+"""
 
 cimport cython
 from cpython.unicode cimport PyUnicode_DecodeUTF8
@@ -62,14 +67,14 @@ cdef class CommandResult:
 
     @property
     def change_vector(self) -> str:
-        """Of what was written; "" when nothing was there to delete."""
+        """The change vector of the written row, or "" if there was nothing to delete."""
         cdef const ResultHeader* header = self.header()
         return vector_text(<const VectorEntry*>(<const uint8_t*>header + sizeof(ResultHeader) + header.id_size
                                                 + header.collection_size), header.vector_count)
 
     @property
     def etag(self) -> int:
-        """Of what was written, else 0."""
+        """The etag of the written row, or 0 if nothing was written."""
         return self.header().etag
 
     @property
@@ -90,12 +95,12 @@ cdef class CommandResult:
 
     @property
     def deleted(self) -> bool:
-        """Of a delete: whether there was something."""
+        """For a delete, whether there was anything to delete."""
         return self.header().deleted != 0
 
     @property
     def payload(self) -> bytes:
-        """Of Batch.extend: the kind's answer. The other properties are those of the document afterwards."""
+        """For Batch.extend, the result in the kind's own format. The other properties describe the document."""
         cdef const ResultHeader* header = self.header()
         return (<const char*>header)[sizeof(ResultHeader) + header.id_size + header.collection_size
                                      + header.vector_count * sizeof(VectorEntry):header.size]
@@ -152,7 +157,7 @@ cdef list command_results(Output* results):
 
 @cython.final
 cdef class Applied:
-    """What became of the versions of one frame: `stored`, `ignored`, and the ids that are in `conflicts` by it."""
+    """The outcome of a replicated frame: how many versions were `stored` or `ignored`, and the ids in `conflicts`."""
 
     def __repr__(self):
         return f"Applied(stored={self.stored}, ignored={self.ignored}, conflicts={self.conflicts})"
@@ -176,6 +181,7 @@ cdef Applied applied_results(const uint8_t* results, size_t size):
 
 # ---- failures
 
+# Decode the command that caused a failure.
 cdef void command_blamed(const CommandFailure* failure, const uint8_t* commands, Command* command) noexcept nogil:
     cdef size_t position = 0
     cdef uint32_t index = 0

@@ -1,4 +1,13 @@
-"""Answer reads: find, write JSON, make one object of it."""
+"""Implements the reads that Python calls: one document, several with includes, listings and streams.
+
+Each DocumentReader call takes its own snapshot. Loads and listings return the finished JSON body of the response as
+bytes. A read of a few documents keeps the GIL, while a listing may be long and releases it. A *bounded* reader has a
+`size_bytes_max`, and raises TooLarge instead of doing a large amount of work. A *kept text* is a document's cached JSON
+(texts.pyx).
+
+A DocumentStream holds its snapshot until it is exhausted or closed. Only one thread may iterate at a time, but any
+thread may close it. If a step is in progress then, the stepping thread releases the snapshot when it finishes.
+"""
 
 from pynori_core.base import EngineError
 
@@ -52,11 +61,11 @@ cdef class LoadedDocuments:
 
 @cython.final
 cdef class DocumentReader:
-    """Reads of one database.
+    """Reads from one database, with a new snapshot for each call.
 
-    translate: what `get` hands errors of the engine to, to raise what it returns instead; None: they leave as they are.
-    size_bytes_max: a load or a listing that needs a larger buffer raises TooLarge, as does one that includes or passes
-    over more than BOUNDED_IDS_MAX ids; 0: OUTPUT_BYTES_MAX.
+    translate: a function that maps an engine error in `get` to the exception to raise, or None to raise it unchanged.
+    size_bytes_max: a load or listing raises TooLarge if it needs a larger buffer, or if it includes or skips more than
+    BOUNDED_IDS_MAX ids. With 0, the only limit is OUTPUT_BYTES_MAX.
     """
 
     def __cinit__(self, DocumentStore store not None, object translate=None, size_t size_bytes_max=0):
@@ -162,14 +171,16 @@ cdef StoredDocument read_one(DocumentStore store, str id, ItemForm form):
 
 cdef LoadedDocuments load_all(Snapshot* snapshot, list ids, list includes, ItemForm form, Output* output,
                               list included):
-    """Write the body of a load. included: takes the ids of included documents, which are not written then; or None."""
+    """Write the response body of a load.
+
+    If `included` is a list, it receives the ids of the included documents, and their JSON is not written."""
     cdef IncludeSet found
     cdef IncludePath* paths = NULL
     cdef LoadedDocuments loaded = LoadedDocuments.__new__(LoadedDocuments)
     cdef int code
     if len(includes) > INCLUDE_PATHS_MAX:
         raise_invalid(E_TOO_LARGE, b"a load must have at most 1000 include paths (INCLUDES_MAX)")
-    includes = includes[:]             # the paths point into its texts, while other threads run
+    includes = includes[:]             # the paths point into these strings, and another thread may change the list
     include_set_init(&found)
     try:
         paths = parse_paths(includes)
@@ -283,8 +294,10 @@ cdef void load_collect(IncludeSet* found, const Item* item, const IncludePath* p
 
 cdef int load_includes(Snapshot* snapshot, Output* output, IncludeSet* found, LoadedDocuments loaded,
                        list included) except? -1:
-    """Write the includes, whole documents always, and close the body. What was asked for is a result already; what is
-    missing, or in conflict, is left out."""
+    """Write the included documents, never as metadata only, and close the JSON body.
+
+    Documents that were requested directly, are missing or are in conflict are left out.
+    """
     cdef char vector_text[VECTOR_TEXT_MAX]
     cdef size_t vector_size = 0
     cdef uint64_t hash = 0
@@ -444,7 +457,7 @@ cdef class DocumentStream:
         raise StopIteration
 
     def close(self):
-        """Give the snapshot back, or have it given back by who is stepping. Closing twice does no harm."""
+        """Release the snapshot, or let the thread that is in a step do so. Closing twice is harmless."""
         if compare_swap64(&self.state, STREAM_IDLE, STREAM_CLOSING):
             stream_release(self)
         else:
@@ -460,7 +473,7 @@ cdef int stream_step_end(DocumentStream stream) except -1:
 
 
 cdef void stream_release(DocumentStream stream) noexcept:
-    """The state is STREAM_CLOSING, and the caller is the one who saw to that."""
+    """Release the snapshot. The state is STREAM_CLOSING, and exactly one thread gets here."""
     snapshot_end(&stream.snapshot)
     atomic_store64(&stream.state, STREAM_CLOSED)
     store_leave(stream.store)

@@ -1,4 +1,14 @@
-"""Encode and decode the entries of a segment, bit by bit. The decoder reads no byte outside its segment."""
+"""Compresses the entries of a time series segment into a bit stream, and decodes them again.
+
+A *segment* is one row with entries in time order. An entry has a time, `width` values, an optional tag, and a
+generation, which decides between entries of the same time (series.pyx). An entry of width 0 is a *marker*, which
+records a deletion.
+
+Each entry is stored as its difference from the previous one. If the time step, width, generation and tag are all
+unchanged, one bit says so. Each value is converted to an integer under a *scale* that loses nothing: 0 to 9 decimal
+places, or the bits of a float or a double. Differences are zigzag-encoded and have a variable length.
+pynori/documents/series/FORMAT.md gives the format. The decoder never reads a byte outside its segment.
+"""
 
 from libc.float cimport FLT_MAX
 from libc.math cimport fabs
@@ -31,7 +41,7 @@ cdef inline double unscaled(uint64_t number, uint8_t scale) noexcept nogil:
 
 
 cdef bint scaled(double value, uint8_t scale, uint64_t* number) noexcept nogil:
-    """Whether a scale holds the value to the last bit."""
+    """Convert a value to an integer under a scale. Return whether the conversion is exactly reversible."""
     cdef double product
     cdef float single
     if scale < SCALE_FLOAT:
@@ -59,7 +69,7 @@ cdef void segment_rewind(SegmentCoder* coder) noexcept nogil:
 
 
 cdef inline void put_bits(SegmentEncoder* encoder, uint64_t bits, int count) noexcept nogil:
-    """The lowest bits of a number, 32 at most."""
+    """Append the lowest `count` bits of a number, at most 32."""
     cdef uint8_t* at = encoder.bits + (encoder.coder.position >> 3)
     store64(at, at[0] | (bits & ((<uint64_t>1 << count) - 1)) << (encoder.coder.position & 7))
     encoder.coder.position += count
@@ -169,7 +179,7 @@ cdef struct BitReader:                 # a local variable of the decoder, so tha
 
 
 cdef inline uint64_t peek_bits(const BitReader* reader) noexcept nogil:
-    """57 bits or more; zeros behind the end."""
+    """Return at least the next 57 bits without consuming them. Bits past the end are zeros."""
     cdef uint64_t offset = reader.position >> 3
     if offset + 8 <= reader.size:
         return load64(reader.bits + offset) >> (reader.position & 7)
@@ -191,7 +201,7 @@ cdef inline uint64_t take_bits(BitReader* reader, int count) noexcept nogil:
 
 
 cdef inline uint64_t take_unsigned(BitReader* reader) noexcept nogil:
-    """Bits that are no number lead behind the end."""
+    """Read a number that `put_unsigned` wrote. Invalid input moves the position past the end, to be detected later."""
     cdef uint64_t bits = peek_bits(reader)
     cdef int zeros = trailing_zeros64(bits | 128)
     cdef int length = <int>(1 << zeros | bits >> (zeros + 1) & ((1 << zeros) - 1)) - 1

@@ -1,4 +1,13 @@
-"""Find the segments of a time series, verify its rows, and merge its lanes."""
+"""Validates and finds the segments of a time series, and reads its lanes as one sequence of entries.
+
+Each instance of a database writes its own *lane* of a series, so no two instances write the same row. A lane consists
+of *segments* (segments.pyx). The name of a segment's row is the lower-cased name of the series, a zero byte, the lane's
+id and the start time, so a lane's segments are adjacent and in time order.
+
+A SeriesReader merges the lanes by time. If several have an entry at the same time, only those of the highest
+*generation* count. Among these the greatest values win, except in an incremental series, where they are added up. An
+entry without values is a *marker*, which records a deletion. A lane that is exhausted has the time INT64_MAX.
+"""
 
 from libc.stdint cimport INT64_MAX
 from libc.stdlib cimport free, realloc
@@ -102,7 +111,7 @@ cdef int series_damaged(Series* series) noexcept nogil:
 
 cdef int series_find(Series* series, size_t prefix_size, size_t size, bint backwards, Item* item,
                      Segment* segment) noexcept nogil:
-    """The segment nearest to `size` bytes of series.name among those that begin with `prefix_size` of them."""
+    """Find the segment nearest to the first `size` bytes of `series.name`, among those that share `prefix_size`."""
     cdef ExtensionWalk walk
     cdef int code
     extension_walk(&walk, series.tables, ITEM_SEGMENT, series.key, series.key_size, series.name, prefix_size)
@@ -148,7 +157,7 @@ cdef int series_segment(Series* series, const uint8_t* lane, int64_t time, bint 
 
 
 cdef int lane_turn(Series* series, SeriesLane* lane) noexcept nogil:
-    """Stand before the first entry of the following segment."""
+    """Move a lane to just before the first entry of its next segment, and look up the segment after that."""
     cdef int code
     lane.segment = lane.following
     lane.following.start = INT64_MAX
@@ -235,7 +244,7 @@ cdef int series_advance(SeriesReader* reader, int64_t time) noexcept nogil:
 
 
 cdef bint series_precedes(const SeriesReader* reader, const SeriesEntry* one, const SeriesEntry* other) noexcept nogil:
-    """Whether an entry is earlier than another, or counts instead of it."""
+    """Return whether `one` is earlier than `other`, or has the same time and takes priority over it."""
     cdef uint32_t index
     if one.time != other.time or one.time == INT64_MAX:
         return one.time < other.time
@@ -290,7 +299,7 @@ cdef int series_step(SeriesReader* reader) noexcept nogil:
 
 
 cdef uint64_t series_undisturbed(const SeriesReader* reader, const SeriesLane* lane) noexcept nogil:
-    """The entries that are left of a lane's segment, if all of them count as they are; else 0."""
+    """Return how many entries remain in a lane's segment, if they can be counted without decoding; otherwise 0."""
     cdef int64_t last = lane.segment.header.last
     cdef uint32_t index
     if lane.segment.header.markers or last > reader.high or last >= lane.following.start:

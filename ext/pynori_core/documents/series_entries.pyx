@@ -1,7 +1,8 @@
-"""Pack entries of time series for a command.
+"""Validates time series entries, and packs them into the binary payload of a command.
 
-`pack_entries` takes Python objects, and says what is wrong with them. `pack_sent_entries` is its short cut without the
-GIL, for JSON as the clients write it.
+`pack_entries` takes Python objects, and raises an error that says which entry is wrong. `pack_sent_entries` is a fast
+path without the GIL for the JSON that clients send, and returns None for anything unusual or invalid. Times are in
+milliseconds since 0001-01-01 UTC, and an entry's *width* is its number of values.
 """
 
 from libc.math cimport isfinite, isnan
@@ -22,7 +23,9 @@ cdef object UTC_ORIGIN = datetime(1, 1, 1, tzinfo=UTC)
 
 
 cdef bint has_time_separators(str text) except -1:
-    """parse_moment alone takes any character for the T. It finds a time in 1701011200000 and in 2026-01-01+02:00."""
+    """Return whether a timestamp has its separators in the usual positions.
+
+    `fromisoformat` accepts any character for the T, and finds a time in 1701011200000 and 2026-01-01+02:00."""
     cdef Py_ssize_t size = len(text)
     return size >= 10 and text[4] == "-" and text[7] == "-" and (size == 10 or text[10] in "Tt ") \
         and (size <= 13 or text[13] == ":") and (size <= 16 or text[16] not in ".,")
@@ -49,7 +52,7 @@ def series_time(given):
 
 
 cdef int series_entry_of(object given, uint32_t width_max, SeriesEntry* entry) except -1:
-    """The tag stays in `given`."""
+    """Validate a Python entry and fill in `entry`. Its tag points into the string of `given`, and is not copied."""
     cdef tuple values = tuple(given.values)
     cdef Text text
     entry.time = series_time_of(given.time)
@@ -158,7 +161,7 @@ cdef bint sent_entry(const BlittableValue* given, int64_t per_ms, int64_t origin
 
 cdef int64_t sent_entries(const Builder* parsed, uint32_t width_max, int64_t per_ms, int64_t origin,
                           Output* output) noexcept nogil:
-    """How many were packed; 0 when one of them is unusual."""
+    """Pack the entries of a parsed JSON array. Return their number, or 0 if any of them is unusual."""
     cdef BlittableValue entries, given
     cdef SeriesEntry entry
     cdef int64_t before = 0

@@ -1,4 +1,9 @@
-"""Read time series for Python: count the entries of a range, or copy them into columns."""
+"""Read time series for Python: count the entries of a range, or copy them into columns.
+
+series.pyx merges the *lanes* of a series, one for each instance that writes it, into a single sequence. The functions
+here run that merge on a DocumentSnapshot. `low` and `high` are inclusive, in milliseconds since 0001-01-01 UTC. Entries
+without values record deletions and are skipped.
+"""
 
 from cpython.bytearray cimport PyByteArray_FromStringAndSize, PyByteArray_Resize
 from libc.math cimport NAN
@@ -12,7 +17,7 @@ cdef enum:
 
 
 cdef bint series_view(DocumentSnapshot snapshot, Snapshot* view, Series* series, str id, str name) except -1:
-    """Enter the snapshot, unless no series can have this id and name."""
+    """Enter the snapshot and set up `view` and `series`. Return False, without entering, for an invalid id or name."""
     cdef Text id_text = text_of(id)
     cdef Text name_text = text_of(name)
     if not 0 < id_text.size <= ID_SIZE_MAX or not 0 < name_text.size <= ID_SIZE_MAX or "\0" in name:

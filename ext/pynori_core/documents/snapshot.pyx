@@ -1,4 +1,12 @@
-"""Enter and leave a snapshot, read by id, scan."""
+"""Defines DocumentSnapshot, a read transaction that Python holds for many reads, and SnapshotScan, its iterator.
+
+Several threads may use one snapshot. Each call and each scan therefore reads through its own *view*, a copy of the
+small transaction struct with a separate error slot. A scan belongs to one thread at a time.
+
+`state` combines the number of calls in progress with the flags SNAPSHOT_CLOSED and SNAPSHOT_ENDED. `enter` increments
+the number. `exit` decrements it, and `leave` does the same after checking the environment for a failure. After `close`,
+new calls and steps raise an error, and the last call in progress ends the transaction.
+"""
 
 cimport cython
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
@@ -37,7 +45,7 @@ cdef class DocumentSnapshot:
         self.close()
 
     def close(self):
-        """Give the snapshot back, at once or when those inside have left. Closing twice does no harm."""
+        """Release the snapshot, at once or when the calls in progress have finished. Closing twice is harmless."""
         cdef uint64_t before
         while True:
             before = atomic_load64(&self.state)
@@ -104,7 +112,7 @@ cdef class DocumentSnapshot:
             self.leave()
 
     def get(self, str id not None, *, bint conflict_raises=False):
-        """The document of that id with its JSON, or None. One in conflict is none, or raises ConflictError."""
+        """Return the document with its JSON, or None. A conflict gives None, or ConflictError if `conflict_raises`."""
         return self.read(id, FORM_FULL, conflict_raises)
 
     def head(self, str id not None, *, bint conflict_raises=False):
@@ -135,7 +143,7 @@ cdef class DocumentSnapshot:
             self.leave()
 
     def json(self, str id not None, bint metadata_only=False, uint64_t size_bytes_max=UINT64_MAX):
-        """The JSON of a document, or None; in its place the stored size, when that is above size_bytes_max."""
+        """Return a document's JSON, or None. If its stored size exceeds `size_bytes_max`, return that size instead."""
         cdef uint8_t key[ID_KEY_SIZE_MAX]
         cdef Snapshot view
         cdef Item item
@@ -172,11 +180,11 @@ cdef class DocumentSnapshot:
             self.leave()
 
     def index_archived(self, uint8_t rule):
-        """Say which documents the index holds that reads this snapshot: an ArchivedRule."""
+        """Set the ArchivedRule of the index that reads this snapshot, which says which documents that index holds."""
         self.snapshot.archived = rule
 
     def indexes(self, StoredDocument document not None) -> bool:
-        """Whether that index holds a document."""
+        """Return whether the rule given to `index_archived` admits this document."""
         return snapshot_indexes(&self.snapshot, &document.item)
 
     def counts(self) -> tuple:
@@ -326,7 +334,7 @@ cdef class DocumentSnapshot:
         return scan
 
     def heads_since(self, uint64_t etag, uint64_t count, bint extensions=False) -> list:
-        """Up to `count` of the same items, with b"" for their JSON; with `extensions`, of all kinds."""
+        """Return up to `count` items like `items_since`, but with b"" as JSON. `extensions` includes all kinds."""
         if extensions:
             return self.extensions_since(0, etag, count, False)
         cdef SnapshotScan scan = self.items_since(etag, count=count)
@@ -443,7 +451,7 @@ cdef void snapshot_last_out(DocumentSnapshot snapshot) noexcept:
 
 
 cdef SnapshotScan scan_open(DocumentSnapshot owner, bint ends_snapshot):
-    """A scan whose owner is entered; scan_started or scan_leave follows."""
+    """Enter the snapshot and return a new scan. The caller must then call `scan_started` or `scan_leave`."""
     cdef SnapshotScan scan = SnapshotScan.__new__(SnapshotScan)
     owner.enter()
     scan.owner = owner

@@ -1,4 +1,12 @@
-"""Create and open a database's tables; read and write its rows' headers, collections and state."""
+"""Creates and opens the tables of a database, and reads and writes their records.
+
+The table "items" has a row for each version of a document, tombstone or extension, and the row id is the etag. The tree
+"collections" maps a collection's lower-cased name to its number, and the number to its counts and name. The tree
+"database" holds the *state* (format, last etag and counts), the *known* change vector (what has arrived from other
+instances), and the named *positions* of Batch.set_position.
+
+tables.pxd declares the structs, and pynori/documents/TABLES.md describes the layout.
+"""
 
 import os
 
@@ -22,7 +30,7 @@ cdef enum:
     POSITION_PREFIX_SIZE = 9
 
 
-# Whether stored documents are checked at every reading. Else they are what was written, by the hash of their page.
+# Whether stored documents are validated on every read. Otherwise the hash of their page is trusted.
 cdef bint documents_verified = os.environ.get("PYNORI_VERIFY", "") == "all"
 
 
@@ -33,7 +41,7 @@ def verify_documents(bint on):
 
 
 cdef uint64_t row_home(const Value* row) noexcept nogil:
-    """SET_ALL: none, as far as anybody can tell."""
+    """Return the set that a row belongs to by its collection and kind, or SET_ALL if its header is unreadable."""
     cdef const ItemHeader* header = <const ItemHeader*>row.data
     if unlikely(row.size < sizeof(ItemHeader) or not kind_known(header.kind)):
         return SET_ALL
@@ -102,7 +110,7 @@ cdef int tables_open(Txn* txn, uint32_t tag, DocumentTables* tables) noexcept no
 # ---- rows
 
 cdef inline bint tags_sound(const ItemHeader* header, const VectorEntry* vector) noexcept nogil:
-    """Tags are ASCII, so that change vectors can be written out."""
+    """Return whether all node tags of a row are ASCII, which formatting its change vector relies on."""
     cdef uint32_t all = header.tag
     cdef int i
     for i in range(header.vector_count):

@@ -1,6 +1,11 @@
-"""Find a kept text, or write and keep it.
+"""Caches the JSON of frequently read documents in one ring buffer for all databases of the process.
 
-A position counts the bytes that the ring has taken. The text at a position is whole until TEXTS_BYTES more have come.
+A *text* is the cached JSON of one row. Rows never change, so a text is valid in every snapshot in which its row is
+alive. The reader checks that, and writers never touch the cache. The first read of a document only leaves a *mark* in
+the hash table of slots, and the second read stores the text. New texts overwrite the oldest ones.
+
+A *position* counts all bytes ever added to the ring. The text at a position is intact until TEXTS_BYTES more have been
+added. The flag `busy` is a lock that nobody waits for: a reader that finds it taken bypasses the cache.
 """
 
 from libc.stdint cimport uint16_t, uint32_t, uint64_t
@@ -54,7 +59,7 @@ def release_quiet_texts():
 
 
 def forget_texts():
-    """Drop all texts: now, or when the reader leaves that has the ring."""
+    """Drop all cached texts, either now or when the reader that holds the ring leaves it."""
     atomic_store64(&kept_texts.is_unwanted, 1)
     if compare_swap64(&kept_texts.busy, 0, 1):
         ring_leave()
@@ -101,6 +106,7 @@ cdef int text_write(Snapshot* snapshot, const uint8_t* key, size_t key_size, con
     return code
 
 
+# Unlock the ring, and first free its memory if that was requested.
 cdef inline void ring_leave() noexcept nogil:
     if atomic_load64(&kept_texts.is_unwanted):
         atomic_store64(&kept_texts.is_unwanted, 0)
@@ -111,7 +117,7 @@ cdef inline void ring_leave() noexcept nogil:
 
 
 cdef TextSlot* text_slot(uint64_t hash) noexcept nogil:
-    """The slot of a document that was read before. Any other gets a mark in the oldest slot of its bucket, and NULL."""
+    """Return the slot of a document that was read before. Otherwise mark its bucket's oldest slot and return NULL."""
     cdef TextSlot* bucket
     cdef int oldest = 0
     cdef int index

@@ -1,4 +1,9 @@
-"""Read the clocks and format ticks, without the GIL and without the C library's calendar."""
+"""Read the clocks and format ticks, without the GIL and without the C library's calendar.
+
+A *tick* is 100 ns, and a timestamp counts ticks since 0001-01-01 UTC. Its text form is `2026-11-20T21:17:16.2673140Z`.
+Dates are computed in *eras* of 400 years (146,097 days), with years that begin in March so that the leap day comes
+last. `timestamp_parse` validates its input by formatting the result again and comparing the two strings.
+"""
 
 from libc.stdint cimport uint32_t
 from libc.string cimport memcmp
@@ -107,5 +112,5 @@ def now_ticks() -> int:
 
 
 def hold_clock(uint64_t ticks):
-    """Have the wall clock of the engine stand at a moment, for simulations; 0 lets it run again."""
+    """Freeze the engine's wall clock at this timestamp, for simulations. 0 lets it run again."""
     atomic_store64(&held_ticks, ticks)
