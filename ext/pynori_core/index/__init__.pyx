@@ -1,6 +1,11 @@
 """Query indexes: terms, entries and columns written in batches, searched and ordered.
 
 One extension module, its parts from the bottom up: a part uses those above it in this list.
+
+These terms are used throughout. A document gives an index any number of *entries*, each with a numeric id. A *term* is
+a field's value, encoded so that terms sort as bytes. An entry's *record* lists its terms. The *postings* of a term are
+the ids of the entries that have it, stored in *blocks*. A *column* holds the first 8 bytes of a field's term for each
+entry. pynori/indexes/FORMAT.md describes the storage.
 """
 
 include "matches.pyx"

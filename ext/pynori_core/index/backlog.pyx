@@ -1,4 +1,9 @@
-"""Orders the documents that an index has yet to read by the pages that they will change."""
+"""Reorders the documents that an index has yet to process, so that indexing them changes pages in sequence.
+
+The *backlog* is the documents after a given etag. In etag order, their updates would be scattered all over the index.
+`order_backlog` therefore puts the documents that the index already has first, sorted by their position in it. New
+documents follow in etag order. The caller passes the resulting etags to `IndexWriter.feed`.
+"""
 
 from libc.stdlib cimport calloc, free, malloc
 
@@ -22,7 +27,9 @@ cdef struct Backlog:
 
 def order_backlog(IndexWriter writer not None, DocumentSnapshot documents not None, str collection,
                   uint64_t since_etag, size_t bytes_max):
-    """(etags, how many of the first are of documents that the index has, the highest etag)."""
+    """Order as much of the backlog as can be listed in `bytes_max` bytes.
+
+    Returns (the etags in their new order, how many leading ones the index already has, the highest etag)."""
     cdef Snapshot view
     cdef Backlog backlog
     cdef uint64_t set_id = 0
@@ -76,7 +83,9 @@ cdef int backlog_list(Backlog* backlog, Snapshot* view, uint64_t set_id, uint64_
 
 
 cdef int backlog_order(Backlog* backlog, IndexTrees* trees) noexcept nogil:
-    """First those that the index knows, by their places in it. Then the others as they came, for their entry ids."""
+    """Fill `backlog.ordered`: known documents by position in the index, then new ones in etag order.
+
+    New documents keep their order because it determines their entry ids."""
     cdef SortItem* items = <SortItem*>malloc(backlog.count * sizeof(SortItem) + 1)
     cdef uint64_t* etags = <uint64_t*>backlog.etags.data
     cdef const uint8_t* key = backlog.keys.data
@@ -102,9 +111,9 @@ cdef int backlog_order(Backlog* backlog, IndexTrees* trees) noexcept nogil:
 
 
 cdef int places_find(Backlog* backlog, IndexTrees* trees, SortItem* items) noexcept nogil:
-    """Keep the known ones of the items, which are in the order of their keys, each with its place as its cache.
+    """Reduce `items`, which are sorted by key, to the documents in the index, and set each `cache` to its position.
 
-    The place is the first entry id. With a reduce, entries belong to groups, and it is the rank of the key.
+    The position is the first entry id. In a map-reduce index, entries belong to groups, so it is the rank of the key.
     """
     cdef const uint8_t* here
     cdef uint64_t place
@@ -125,7 +134,7 @@ cdef int places_find(Backlog* backlog, IndexTrees* trees, SortItem* items) noexc
         if code == OK:
             here, place = value.data, index
             if not has_rows:
-                varint_read(&here, here + value.size, &place)      # what is wrong with it shows when it is fed
+                varint_read(&here, here + value.size, &place)      # damage is reported later, by the feed
             items[backlog.known_count] = SortItem(place, NULL, 0, items[index].index)
             backlog.known_count += 1
     return OK if code == E_NOT_FOUND else code

@@ -1,4 +1,13 @@
-"""Gather documents for an index."""
+"""Collects documents and their index entries in memory, until flush.pyx merges them into the trees.
+
+A document has any number of *entries*, and an entry has *terms*, the encoded values of its fields. The caller starts a
+document with `batch_document`, adds terms with `batch_term` or `batch_token`, ends each entry with `batch_entry`, and
+finishes with `batch_document_end`. A document without entries is a deletion. Nothing here needs the GIL.
+
+`batch.each` lists the terms of the current entry. Their bytes are in a buffer that may move, so `data` is an offset
+until `each_sort` turns it into a pointer. `batch_entry` then serializes the entry into a *record* (entry.pxd). A term
+of a text field also gets a *payload*: its frequency and positions.
+"""
 
 from libc.stdint cimport UINT16_MAX, uint16_t
 from libc.stdlib cimport free, qsort, realloc
@@ -203,7 +212,7 @@ cdef int batch_entry(IndexBatch* batch, const uint8_t* stored, size_t stored_siz
 
 
 cdef size_t fields_write(IndexBatch* batch, Payload* payloads, uint8_t* out) noexcept nogil:
-    """The fields of a record from the sorted terms; their size, or -1 without memory."""
+    """Write the fields of a record from the sorted terms. Return their size, or -1 if memory runs out."""
     cdef uint8_t* here = out
     cdef size_t start = 0
     cdef size_t end, index, terms
@@ -241,7 +250,7 @@ cdef inline bint same_term(const EntryTerm* left, const EntryTerm* right) noexce
 
 
 cdef bint text_payloads(IndexBatch* batch, size_t start, size_t end, Payload** payloads, uint64_t* hash) noexcept nogil:
-    """Fill a payload for each distinct term of a text field; the hash of all tokens with their positions."""
+    """Fill a payload for each distinct term of a text field, and set `hash` from all its tokens and positions."""
     cdef EntryTerm* each = batch.each
     cdef size_t first = start
     cdef size_t last, index

@@ -1,4 +1,12 @@
-"""Cut the text of a search into pieces, and choose the cheapest walk that ranks them."""
+"""A fast path that parses, matches and ranks the text of one `search()` in a single call without the GIL.
+
+The text is split into *pieces*: words, quoted phrases and prefixes (`abc*`). With `every`, an entry must match all
+pieces, and otherwise any of them. `best_search` picks the cheapest way to rank the matches. The entries, their order,
+their scores and the total are the same as from pynori/queries/match/fulltext.py.
+
+Anything else is *declined* with E_BUSY, and `best_of` returns None so that the caller uses the general path. Examples
+are escapes, other wildcards, and a word that may match a number or boolean in the field.
+"""
 
 from libc.math cimport log
 from libc.stdint cimport UINT64_MAX
@@ -24,7 +32,7 @@ cdef double RARITY_MIN = 0.01
 
 def best_of(IndexSnapshot snapshot not None, uint32_t field, uint32_t analyzer, str text not None, bint every,
             uint64_t skip, uint64_t limit):
-    """The best entries for the text of a search with scores and total, or None for a text that needs more."""
+    """Return the best entries for a search text, with scores and total, or None if the text is declined."""
     cdef bytes encoded = text.encode("utf-8", "backslashreplace")      # a lone surrogate is declined
     cdef const uint8_t* data = encoded
     cdef size_t size = len(encoded)
@@ -80,7 +88,7 @@ cdef int best_search(IndexTrees* trees, uint32_t field, const Search* search, bi
 
 
 cdef int number_or_truth_find(IndexTrees* trees, uint32_t field) noexcept nogil:
-    """OK when the field keeps a number or a truth beside its words, else E_NOT_FOUND."""
+    """Return OK if the field contains any number or boolean besides its words, and E_NOT_FOUND otherwise."""
     cdef Interval interval
     cdef Cursor cursor
     interval_field(&interval)
@@ -163,7 +171,7 @@ cdef bint piece_words(Search* search, const uint8_t* text, size_t size) noexcept
 
 
 cdef size_t distinct_find(Search* search, const Token* token) noexcept nogil:
-    """The index of a token among the distinct ones, which it joins if it is new."""
+    """Return the index of a token in `search.distinct`, adding it first if it is new."""
     cdef uint8_t* term = search.terms + search.terms_size
     cdef size_t size = term_string(token.text, token.size, False, term, &search.scratch)
     cdef size_t index
@@ -186,7 +194,7 @@ cdef inline bint may_spell_value(const uint8_t* text, size_t size) noexcept nogi
 # ---- the walks
 
 cdef void best_of_all(const Search* search, const PhraseToken* tokens, Ranking* ranking) noexcept nogil:
-    """Words and phrases that must all be there: one walk finds, counts and ranks."""
+    """Rank the entries that contain all words and phrases. A single pass finds, counts and scores them."""
     cdef Stream* streams[BEST_TOKENS_MAX]
     cdef const Piece* piece
     cdef uint64_t id
@@ -206,7 +214,7 @@ cdef void best_of_all(const Search* search, const PhraseToken* tokens, Ranking* 
 
 
 cdef int best_of_sets(const Search* search, const PhraseToken* tokens, Ranking* ranking, bint every) noexcept nogil:
-    """Find the entries of each piece, then rank them. A beginning adds a constant: more, the fewer entries it finds."""
+    """Find the entries of each piece, then rank them. A prefix adds a constant score, higher the rarer it is."""
     cdef IdList sets[BEST_TOKENS_MAX + BEST_PREFIXES_MAX]
     cdef Bonus bonuses[BEST_PREFIXES_MAX]
     cdef IdList united
@@ -258,7 +266,7 @@ cdef int piece_entries(Ranking* ranking, const PhraseToken* tokens, const Piece*
 
 
 cdef int sets_unite(IndexTrees* trees, const IdList* left, const IdList* right, IdList* out) noexcept nogil:
-    """`out` may be `left`."""
+    """Set `out` to the union of two lists. `out` may be `left`."""
     cdef IdList both
     ids_init(&both)
     if not ids_reserve(&both, left.count + right.count + 1):

@@ -1,4 +1,11 @@
-"""Make terms and intervals of Python values."""
+"""Converts the Python values of a query condition into terms, and into intervals of terms to search.
+
+A *term* is an encoded value (terms.pyx). The encoding depends on the field's `flags`: strings may be lower-cased, and a
+string that spells a timestamp (*moment*) or a duration (*span*) may be stored as one. A value can therefore match terms
+of more than one kind. `test.reach` says which other kinds to search, and reach.pyx searches them.
+
+All functions need the GIL, and raise ValueError for invalid bounds.
+"""
 
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 from libc.stddef cimport size_t
@@ -20,7 +27,7 @@ cdef size_t bound_term(uint32_t flags, object value, uint8_t* term) except 0:
 
 
 cdef size_t bound_time(uint32_t flags, object value, uint8_t* term) except? 0:
-    """The term of a text that is a time in this field, else 0."""
+    """Write the term of a string that this field stores as a timestamp or duration. Return its size, or else 0."""
     cdef const char* text
     cdef Py_ssize_t size
     if not flags_times(flags) or not isinstance(value, str):
@@ -30,7 +37,7 @@ cdef size_t bound_time(uint32_t flags, object value, uint8_t* term) except? 0:
 
 
 cdef size_t bound_ticks(uint32_t flags, object value, uint8_t* term) except? 0:
-    """The term of the span that a number means as ticks, else 0. The official clients send spans so."""
+    """Write the term of a duration given as a number of ticks, as the official clients send it. Else return 0."""
     if type(value) is float and INT64_MIN <= value <= INT64_MAX:
         value = round(value)
     if not flags_times(flags) or type(value) is not int or not INT64_MIN <= value <= INT64_MAX:
@@ -116,7 +123,7 @@ ctypedef size_t (*BoundFunction)(uint32_t flags, object value, uint8_t* term) ex
 
 cdef bint range_of(BoundFunction function, uint32_t flags, object low, object high, bint include_low,
                    bint include_high, Interval* interval) except -1:
-    """Whether the function makes terms of one kind of both bounds; then the interval is filled."""
+    """Convert both bounds with `function`. If their terms have one kind, fill the interval and return True."""
     cdef uint8_t low_term[TERM_ROOM]
     cdef uint8_t high_term[TERM_ROOM]
     cdef size_t low_size = 0

@@ -1,4 +1,9 @@
-"""Compare terms as texts, and texts with digits as people do."""
+"""Compares two terms (encoded values) under the collation of a sort key.
+
+A collation is a set of flags. Without any, terms compare as bytes. BY_TEXT compares them as strings, whatever their
+type. BY_DIGITS is a natural sort, in which runs of digits compare as numbers, so "a2" precedes "a10". BY_ID compares
+lower-cased document ids. A NULL pointer is a missing value, which sorts first unless NULLS_HIGH is set.
+"""
 
 from pynori_core.base cimport compare_bytes
 from pynori_core.documents cimport ID_SIZE_MAX, identifier_key
@@ -42,7 +47,7 @@ cdef inline const uint8_t* collated_text(int collation, const uint8_t* term, siz
 
 
 cdef int collate_runs(const uint8_t* left, size_t left_size, const uint8_t* right, size_t right_size) noexcept nogil:
-    """Run by run of digits or of other bytes; digits come first."""
+    """Compare two strings run by run, where a run is all digits or all other bytes. Digits sort first."""
     cdef size_t one, other
     cdef int order
     while left_size and right_size:

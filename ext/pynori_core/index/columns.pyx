@@ -1,4 +1,13 @@
-"""Read columns into arrays, keep them, and let the oldest go when there are too many."""
+"""Caches columns of an index as arrays in memory, for fields that queries often sort or filter by.
+
+A *column* holds the first 8 bytes of a field's term for each entry. Reading one value, called a *look*, needs a tree
+lookup on disk but only an index into an array. The cache counts the looks at each field, and loads the whole column
+once they have cost about as much as loading does. A column's array is valid for one commit and never changes.
+
+Other modules, such as sums.pyx, keep arrays here under names of type bytes. Those outlive a commit: the cache records
+which entries the recent commits changed, so that the owner can update its array. All caches of the process share one
+memory limit, and the least recently used array is evicted first.
+"""
 
 cimport cython
 
@@ -19,9 +28,9 @@ cdef enum:
     PAGE_VALUES = 512
     COUNTED_NAMES_MAX = 8192               # of one cache
     NOTED_COMMITS_MAX = 256                # whose changed entries a cache knows
-    LOOKS_SHARE = 128                      # so many times fewer looks than entries cost as much as reading all
+    LOOKS_SHARE = 128                      # one look costs as much as loading this many entries of a column
 
-# Arrays of all caches, the one that was used longest ago first. Changed with the interpreter's lock alone.
+# The arrays of all caches, least recently used first. Only the GIL protects it.
 cdef object KNOWN = OrderedDict()
 cdef uint64_t known_bytes = 0
 
@@ -67,6 +76,7 @@ cdef class ColumnCache:
         self.looks = {}
 
 
+# Advance the cache to the commit of `trees` if that is newer. Return False if the caller reads an older commit.
 cdef bint cache_follows(ColumnCache cache, const IndexTrees* trees) except -1:
     if trees.txn.id > cache.txn_id:
         cache.txn_id = trees.txn.id
@@ -78,7 +88,7 @@ cdef bint cache_follows(ColumnCache cache, const IndexTrees* trees) except -1:
 
 
 cdef int cache_note(ColumnCache cache, uint64_t txn_id, const uint64_t* ids, size_t count) except -1:
-    """A commit is about to change these entries. NULL: too many to tell."""
+    """Record the entries that a commit is about to change. `ids` is NULL if there are too many to list."""
     cache.changed.pop(txn_id, None)            # of a transaction that was aborted
     if ids != NULL and cache.arrays:
         cache.changed[txn_id] = (<const char*>ids)[:count * 8]
@@ -107,6 +117,7 @@ cdef ColumnArray cache_find(ColumnCache cache, name):
     return found
 
 
+# Add `looks` to the count for a name, and return whether it has reached `looks_max`, so that an array pays off.
 cdef bint cache_is_due(ColumnCache cache, name, uint64_t looks, uint64_t looks_max) except -1:
     looks += <uint64_t>cache.looks.pop(name, 0)
     if len(cache.looks) >= COUNTED_NAMES_MAX:
@@ -125,7 +136,7 @@ cdef ColumnArray array_make(uint64_t count):
 
 
 cdef ColumnArray read(IndexTrees* trees, uint32_t field):
-    """None: no array, or damaged, which the tree itself will tell."""
+    """Load a column into an array. Return None if there is no room, or on damage, which a normal read will report."""
     cdef ColumnArray made = array_make(trees.state.next_entry)
     cdef int code
     if made is None:

@@ -1,4 +1,9 @@
-"""Sort keys and scores that can be compared with those of another index, such as that of another shard."""
+"""Sort keys and scores that can be compared with those of another index, such as that of another shard.
+
+`sort_keys` encodes each entry's sort value as bytes that compare as `collate` compares the terms, so results of several
+indexes can be merged by comparing bytes. `weighted_scores` computes BM25 scores from token weights and an average
+length that the caller supplies, instead of from the statistics of this index alone.
+"""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -17,7 +22,7 @@ cdef enum:
 
 
 def sort_keys(IndexSnapshot snapshot not None, ids not None, key not None, bint is_last):
-    """Return a string for each entry, such that strings of any index ascend in the order of the key."""
+    """Return a byte string for each entry. The strings of any index compare in the order of the sort key."""
     cdef uint8_t room[KEY_BYTES_PER_BYTE_MAX * TERM_ROOM]
     cdef const uint64_t* data = NULL
     cdef const uint8_t* term = NULL
@@ -74,7 +79,7 @@ cdef size_t key_write(const SortKey* key, const uint8_t* term, size_t size, uint
 
 
 cdef size_t key_text(const uint8_t* text, size_t size, uint8_t* out) noexcept nogil:
-    """A zero becomes 00 01, and 00 00 ends the text, so that it sorts before all that begin with it."""
+    """Write a text so that it sorts before any longer text that begins with it: 00 becomes 00 01, and 00 00 ends it."""
     cdef size_t written = 0
     cdef size_t index
     for index in range(size):

@@ -1,4 +1,8 @@
-"""Open the record of an entry."""
+"""Splits the stored record of an index entry into its parts, without copying them.
+
+A record is the document id and the fields, each preceded by its size as a varint, and then a byte that says whether
+stored values follow. entry.pxd gives the full layout. A malformed record gives E_CORRUPT.
+"""
 
 
 cdef int entry_open(const uint8_t* data, size_t size, EntryView* view) noexcept nogil:

@@ -1,4 +1,13 @@
-"""Walk documents, evaluate a program, take values into a batch."""
+"""Indexes documents without the GIL: scans a snapshot in etag order, and adds their entries to a batch.
+
+This process is called a *feed*. A FeedProgram evaluates one document and passes each field value to a *sink*, a pair of
+callbacks. The sink here converts values to terms, and splits the strings of text fields into tokens with a
+TextAnalyzer. paths.pyx and program.pyx provide the programs.
+
+If a program fails on a document, the document gets no entries, the error is recorded, and the feed continues. E_BUSY is
+not an error: it *declines* a document that native code cannot handle. The feed then stops before that document and
+leaves it to Python.
+"""
 
 from cpython.memoryview cimport PyMemoryView_GET_BUFFER
 from libc.stdint cimport uint16_t
@@ -17,11 +26,11 @@ cdef enum:
 
 
 cdef class FeedProgram:
-    """What turns a document into entries without the interpreter."""
+    """The base class of programs that turn a document into index entries without the GIL."""
 
 
 cdef class TextAnalyzer:
-    """What cuts texts into tokens without the interpreter."""
+    """The base class of analyzers that split strings into tokens without the GIL."""
 
 
 # ---- the sink
@@ -79,7 +88,7 @@ cdef int feed_emit(void* context, uint32_t field, const FieldValue* value) noexc
 
 
 cdef int feed_object(Feed* feed, uint32_t field, const FieldValue* value) noexcept nogil:
-    """The words of an object are those of its JSON."""
+    """Index an object in a text field by tokenizing its JSON."""
     cdef FieldValue text = value[0]
     cdef Output json
     cdef int code
@@ -160,6 +169,7 @@ cdef Chosen chosen_of(object etags, uint64_t count_max) except *:
     return Chosen(<const uint64_t*>PyMemoryView_GET_BUFFER(etags).buf, min(<uint64_t>len(etags), count_max))
 
 
+# Advance to the next row, or to the next of the chosen etags. Chosen rows that are gone are counted and skipped.
 cdef int feed_next(RowScan* scan, const Chosen* chosen, uint64_t* documents) noexcept nogil:
     cdef int code
     if chosen.etags == NULL:

@@ -1,4 +1,9 @@
-"""Fields of an index, its meta values, its exceptions."""
+"""Helpers that IndexWriter and IndexSnapshot share: listing fields, reading meta values and raising errors.
+
+A *meta value* is a byte string that Python code stores in the index under a name. It is kept in the tree "meta", with
+"m" before the name. `raise_txn` converts a transaction's error to an exception, and adds the index's directory to a
+report of corruption.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
@@ -31,7 +36,7 @@ cdef int raise_txn(Txn* txn, int code, str directory) except -1:
 
 @cython.final
 cdef class IndexField:
-    """How a field is kept."""
+    """A field of an index: its number and name, and whether it is `exact` (case-sensitive) or full `text`."""
 
     def __repr__(self):
         return (f"IndexField({self.number}, {self.name!r}{', exact' if self.exact else ''}"

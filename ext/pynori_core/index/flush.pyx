@@ -1,4 +1,16 @@
-"""Find, compare, group, merge."""
+"""Merges a batch of documents (batch.pyx) into the trees of an index, writing only what has changed.
+
+`batch_flush` first looks up the entries that each document already has. New entries reuse those ids, in order. It then
+compares each entry's old and new *record* (the list of its terms), and notes a change for every term that was added or
+removed. In a text field whose tokens differ, all terms are rewritten, because their positions may have moved.
+
+The changes are grouped by term in a hash table, and the groups are sorted. Each is then merged into the term's *blocks*
+of entry ids (posting.pyx), so the terms tree is visited once from left to right. The other trees are also written in
+key order, through a *finger*, which remembers the position of the last access.
+
+*Presence* is a special term of each field that lists the entries which have the field. That of FIELD_ALL lists all
+entries. Codes such as X3 in error messages name the invariants in pynori/indexes/FORMAT.md.
+"""
 
 from libc.stdlib cimport calloc, free, malloc, qsort, realloc
 from libc.string cimport memcmp, memcpy, memset
@@ -16,9 +28,9 @@ from pynori_core.trees cimport (
 cdef enum:
     CHANGES_FIRST = 1024
     CHANGES_MAX = 0xFFFFFFFF
-    AHEAD = 8                      # items for which memory is asked before their turn
+    AHEAD = 8                      # how many items ahead to prefetch
 
-cdef const uint8_t* NO_POSITIONS = <const uint8_t*>b"\0"      # of what is in a text field and is no token
+cdef const uint8_t* NO_POSITIONS = <const uint8_t*>b"\0"      # for a value in a text field that is not a token
 
 cdef struct TermChange:            # one entry comes to a term or leaves it
     PostingChange change
@@ -232,7 +244,7 @@ cdef void changed_note(const Flush* flush, FlushCounts* counts) noexcept nogil:
 
 
 cdef inline BatchDocument* document_at(Flush* flush, const SortItem* order, size_t index) noexcept nogil:
-    """A document of one of the orders; asks memory for those to come."""
+    """Return the document at `index` in the given order, and prefetch later ones."""
     cdef BatchDocument* documents = flush.batch.documents
     if index + 2 * AHEAD < flush.batch.count:
         prefetch(&documents[order[index + 2 * AHEAD].index])
@@ -242,7 +254,7 @@ cdef inline BatchDocument* document_at(Flush* flush, const SortItem* order, size
 
 
 cdef int documents_compare(Flush* flush, FlushCounts* counts) noexcept nogil:
-    """Note what changes."""
+    """Compare the new entries of each document with its old ones, note the changes, and update the counts."""
     cdef IndexBatch* batch = flush.batch
     cdef BatchDocument* document
     cdef BatchEntry* entry
@@ -273,7 +285,7 @@ cdef int documents_compare(Flush* flush, FlushCounts* counts) noexcept nogil:
 
 
 cdef int flush_documents(Flush* flush) noexcept nogil:
-    """In the order of the keys; documents whose entries stay as many are written already."""
+    """Write the list of entry ids of each document, in key order. A list of unchanged length is already right."""
     cdef BatchDocument* document
     cdef BatchEntry* entry
     cdef uint64_t before
@@ -321,7 +333,7 @@ cdef int entries_write(Flush* flush) noexcept nogil:
         entry = document.entries
         place = 0
         while entry != NULL:
-            if entry.record != NULL:           # else it is there as it is
+            if entry.record != NULL:           # NULL: the stored record is unchanged
                 store64_be(key, entry.id)
                 code = finger_put(&flush.finger, key, sizeof(key), entry.record, entry.size)
                 if code != OK:
@@ -385,7 +397,7 @@ cdef int entry_compare(Flush* flush, uint64_t old_id, BatchEntry* entry) noexcep
 
 
 cdef inline bint entry_same(const EntryView* old, const BatchEntry* entry) noexcept nogil:
-    """The whole record begins a little before the id; equal fields and stored bytes behind an equal id say the same."""
+    """Return whether a stored record equals the new one. The view starts at the id, so the id's size is skipped."""
     cdef const uint8_t* old_end = old.fields_end + 1 + old.stored_size
     cdef uint8_t head[10]
     cdef size_t head_size = varint_write(head, old.id_size)
@@ -538,7 +550,7 @@ cdef bint grow(void** memory, size_t* capacity, size_t item_size) noexcept nogil
 
 cdef int group_find(Flush* flush, uint32_t field, const uint8_t* term, size_t size, bint copied,
                     uint32_t* place) noexcept nogil:
-    """The group of a term, which is made when it is new; `copied`: the term's bytes lie in a page that may change."""
+    """Find or create the group of a term. With `copied`, a new group copies the term, whose page may change."""
     cdef uint32_t hash = <uint32_t>hash64(term, size, field)
     cdef size_t slot = hash & flush.slot_mask
     cdef TermGroup* group
@@ -643,7 +655,7 @@ cdef inline uint64_t group_cache(const TermGroup* group) noexcept nogil:
 
 
 cdef void changes_order(Flush* flush, const SortItem* groups) noexcept nogil:
-    """Fill flush.by_term: count, then place."""
+    """Fill flush.by_term by a counting sort, so that the changes of each term are adjacent."""
     cdef TermGroup* group
     cdef uint32_t start = 0
     cdef size_t index
@@ -768,7 +780,7 @@ cdef int block_find(Flush* flush, const uint8_t* key, size_t prefix, bint* found
 
 
 cdef inline bint term_is_new(Flush* flush, const uint8_t* key, size_t prefix) noexcept nogil:
-    """True only if the term has no block. A new entry lies behind all blocks, so the key before its own tells."""
+    """Return True only if the term has no block. A new entry's id is the highest, so the preceding key decides."""
     cdef Value before
     return (load64_be(key + prefix) >= flush.first_new
             and finger_get(&flush.finger, key, prefix + 8, &before) == E_NOT_FOUND and before.data != NULL

@@ -1,4 +1,10 @@
-"""Walk terms, read records, make Python objects of both."""
+"""Reads the terms, postings and entries of an index into Python lists.
+
+A key of the terms tree is the field (2 bytes), the term, and the first entry id of a block (8 bytes), so a term is the
+`key_size - 10` bytes at `key + 2`. A term with many entries has several consecutive keys.
+
+All functions need the GIL. Errors of the trees are returned in `code`, while Python errors are raised.
+"""
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_DecodeUTF8
@@ -47,7 +53,7 @@ cdef list trees_terms(IndexTrees* trees, uint32_t field, const Interval* interva
 
 
 cdef void next_interval(Interval* interval, bytes last) noexcept:
-    """What is left of an interval behind a term."""
+    """Shrink an interval so that it begins just after the term `last`."""
     cdef Interval behind
     interval_equal(&behind, <const uint8_t*>PyBytes_AS_STRING(last), <size_t>len(last))
     memcpy(interval.low, behind.high, behind.high_size)
@@ -84,7 +90,9 @@ cdef list trees_postings(IndexTrees* trees, uint32_t field, const Interval* inte
 
 
 cdef list counts_list(const Output* out, take):
-    """take: None, or it gets the counts in steps, and only the rest is returned."""
+    """Decode the output of `values_counts` into a list of (value, count).
+
+    If `take` is not None, it is called with each COUNTS_STEP pairs, and only the remainder is returned."""
     cdef list found = []
     cdef const uint8_t* here = out.data
     cdef const uint8_t* end = out.data + out.size
@@ -120,7 +128,7 @@ cdef object term_bytes(const uint8_t* term, size_t size):
 
 
 cdef list terms_as(const EntryView* view, uint32_t field, TermFunction function):
-    """What the function makes of each term of the entry's field."""
+    """Return the results of `function` for each term that the entry has in a field."""
     cdef list found = []
     cdef FieldView field_view
     cdef const uint8_t* here

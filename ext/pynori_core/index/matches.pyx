@@ -1,4 +1,11 @@
-"""Collect, sort, intersect, unite and subtract ids; hand them to Python."""
+"""Implements sets of entry ids as sorted arrays of u64, and exposes them to Python as Matches and Ordered.
+
+An IdList collects ids in any order, and `ids_finish` sorts it and removes duplicates. IdBits is a bitmap over a range
+of ids. Intersection and difference merge their inputs, or use a galloping search if one is much smaller.
+
+Matches is an immutable ascending set. Ordered is a sequence in the order of a sort or ranking, optionally with scores.
+An IdBuffer owns the memory of either, so that slices can share it.
+"""
 
 cimport cython
 from cpython.buffer cimport PyBUF_FORMAT, PyBUF_WRITABLE
@@ -10,7 +17,7 @@ from pynori_core.base cimport E_NO_MEMORY, E_TOO_LARGE, OK, trailing_zeros64
 cdef enum:
     IDS_FIRST = 64                 # capacity of a list's first memory
     GALLOP_RATIO = 16              # sets that differ in size by more are intersected by searching
-    LONG_IDS = 16384               # with fewer ids giving up the interpreter's lock costs more than it gives
+    LONG_IDS = 16384               # for fewer ids, releasing the GIL costs more than it gains
     RADIX_IDS_MIN = 512            # shorter lists are sorted by comparing
 
 
@@ -93,7 +100,7 @@ cdef size_t bits_list(const IdBits* bits, uint64_t* out) noexcept nogil:
 
 
 cdef void ids_sort(uint64_t* ids, size_t count) noexcept nogil:
-    """Radix sort by bytes in which ids differ; without memory for it, or for few ids, by comparing."""
+    """Radix sort on the bytes in which the ids differ. Few ids, or a lack of memory, fall back to `heap_sort`."""
     cdef uint64_t differing = 0
     cdef size_t counts[256]
     cdef size_t index, place, total
@@ -215,7 +222,7 @@ cdef size_t ids_find(const uint64_t* ids, size_t count, uint64_t wanted) noexcep
 
 
 cdef size_t gallop(const uint64_t* ids, size_t count, uint64_t wanted) noexcept nogil:
-    """As ids_find, quick when the answer is near the beginning."""
+    """Do what `ids_find` does by exponential search, which is fast when the result is near the beginning."""
     cdef size_t step = 1
     cdef size_t low = 0
     while step < count and ids[step] < wanted:
@@ -456,7 +463,7 @@ cdef class Matches:
 
     @staticmethod
     def intersect_all(parts):
-        """Smallest first; of no part: ValueError."""
+        """Intersect the parts, starting with the smallest. Raises ValueError if there are none."""
         cdef list ordered = sorted(parts, key=len)
         cdef Matches result
         if not ordered:

@@ -1,4 +1,12 @@
-"""Look names up, pass values on, write those that are stored."""
+"""A sink that resolves fields by name, for map programs that store fields or create them dynamically.
+
+The sink sits between a compiled map (program.pyx) and the feed (feed.pyx). It looks each field's name up in a hash
+table that Python fills through `NamedFields.tell`, and passes the value on to be indexed. It also builds the JSON
+object of the entry's stored fields.
+
+The result must equal that of EntryWriter in pynori/indexes/entries.py. For an unknown name or an unusual value, the
+sink returns E_BUSY. That *declines* the document, which Python then indexes instead.
+"""
 
 cimport cython
 from libc.stdlib cimport calloc, free
@@ -87,7 +95,7 @@ cdef int named_emit(void* context, uint32_t place, const FieldValue* value) noex
 
 
 cdef int named_end_entry(void* context) noexcept nogil:
-    """An entry without any value is none."""
+    """Finish the entry with its stored JSON. An entry without any value is dropped."""
     cdef Naming* naming = <Naming*>context
     cdef Output* stored = &naming.stored
     cdef int code = OK
@@ -102,7 +110,7 @@ cdef int named_end_entry(void* context) noexcept nogil:
 
 
 cdef int named_term(Naming* naming, const NamedField* field, const FieldValue* value) noexcept nogil:
-    """Objects are declined: the interpreter spells their numbers in its own way, and cuts them into words."""
+    """Index one value. Objects are declined, since Python formats their numbers differently and tokenizes them."""
     cdef FieldValue plain = value[0]
     if field.number == 0:
         return OK
@@ -115,7 +123,7 @@ cdef int named_term(Naming* naming, const NamedField* field, const FieldValue* v
 
 
 cdef int created_emit(Naming* naming, const MarkedValue* marked) noexcept nogil:
-    """What CreateField gives. Its options count only when the name is new, and then the interpreter reads them."""
+    """Index the result of CreateField. Its options matter only for a new name, which is declined to Python."""
     cdef NamedField* field
     cdef FieldValue item
     cdef Items items
@@ -152,7 +160,7 @@ cdef bint stored_name(Naming* naming, NamedField* field) noexcept nogil:
 
 
 cdef bint stored_value(Naming* naming, const FieldValue* value) noexcept nogil:
-    """Behind its name, or as the next item of an open list."""
+    """Append a value to the stored JSON, either after its name or as the next item of an open list."""
     cdef Output* out = &naming.stored
     cdef size_t start = out.size
     cdef size_t index
@@ -181,7 +189,7 @@ cdef inline void stored_list_end(Naming* naming) noexcept nogil:
 
 
 cdef bint numbers_fit(const uint8_t* here, const uint8_t* end) noexcept nogil:
-    """Whether a double surely holds each number of this JSON. The interpreter stores others as texts."""
+    """Return whether every number in this JSON surely fits a double. Python stores other numbers as strings."""
     cdef bint in_text = False
     cdef size_t digits = 0
     while here < end:

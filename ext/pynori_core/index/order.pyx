@@ -1,4 +1,14 @@
-"""Choose between walking terms and sorting entries; do either."""
+"""Sorts index entries by one or more fields, and returns one page of the result.
+
+`within` is the candidate entries, or NULL for all. `wanted` is skip + limit. `order_entries` estimates the cost of two
+methods and picks the cheaper one.
+
+`order_sort` reads each candidate's record and keeps the best `wanted` in a heap. A *column*, which holds the first 8
+bytes (the *prefix*) of each entry's term, lets it reject most candidates without reading their records.
+
+`order_walk` goes through the first field's terms, which are stored in sorted order, and stops when it has met enough
+candidates. Entries that tie on the first key form a *group*, which is sorted by the remaining keys.
+"""
 
 from libc.stdint cimport uint8_t
 from libc.stdlib cimport free, malloc
@@ -86,7 +96,7 @@ cdef inline int sorted_order(const Sorted* left, const Sorted* right) noexcept n
 
 
 cdef Sorted* sorted_make(const SortKey* keys, size_t key_count, size_t count) noexcept nogil:
-    """Places for so many entries and their terms, in one piece for free(); NULL without memory."""
+    """Allocate `count` entries and their term arrays as one block for free(). Return NULL if memory runs out."""
     cdef size_t terms_size = key_count * (sizeof(void*) + 8)
     cdef Sorted* made = <Sorted*>malloc(count * (sizeof(Sorted) + terms_size))
     cdef size_t index
@@ -99,7 +109,7 @@ cdef Sorted* sorted_make(const SortKey* keys, size_t key_count, size_t count) no
 
 
 cdef int sorted_sort(IndexTrees* trees, Sorted* entries, size_t count) noexcept nogil:
-    """By merging, since qsort() cannot end at a deadline."""
+    """Sort by merge sort, because qsort() could not be interrupted at the query's deadline."""
     cdef Sorted* spare = <Sorted*>malloc((count // 2 + 1) * sizeof(Sorted))
     cdef int code = out_of_memory(trees) if spare == NULL else sorted_merge(trees, entries, count, spare)
     free(spare)
@@ -179,8 +189,10 @@ cdef inline void entry_key(const FieldView* field, Sorted* each, uint32_t index,
 
 cdef uint64_t column_bound(Column* column, bint descending, const uint64_t* within, size_t count,
                            size_t wanted) noexcept nogil:
-    """The worst prefix among the best `wanted` (at most BOUND_KEPT_MAX) of a column in memory: entries with a worse one
-    need not be looked at."""
+    """Return the worst prefix among the best `wanted` (at most BOUND_KEPT_MAX) of a column in memory.
+
+    Entries with a worse prefix need not be read.
+    """
     cdef uint64_t heap[BOUND_KEPT_MAX]         # the worst at the top; descending: prefixes turned round
     cdef uint64_t prefixes[LOOKS_AT_ONCE]
     cdef uint64_t turn = <uint64_t>-1 if descending else 0
@@ -340,7 +352,7 @@ cdef struct Walk:
 
 cdef int order_walk(IndexTrees* trees, const SortKey* keys, size_t key_count, const uint64_t* within, size_t count,
                     uint64_t skip, uint64_t wanted, IdList* out) noexcept nogil:
-    """E_TOO_LARGE, and nothing in `out`, when ids are too far apart for a bitmap."""
+    """Sort by walking the terms. Return E_TOO_LARGE, with `out` empty, if the ids are too far apart for a bitmap."""
     cdef Walk walk
     cdef int code
     walk.trees = trees
@@ -387,7 +399,7 @@ cdef inline bint walk_take(Walk* walk, uint64_t id) noexcept nogil:
 
 
 cdef int walk_missing(Walk* walk, const uint64_t* within, size_t count) noexcept nogil:
-    """Entries that do not have the field."""
+    """Add the candidates that lack the field to the group of null values."""
     cdef IndexTrees* trees = walk.trees
     cdef IdList having, everyone, missing
     cdef size_t index
@@ -519,7 +531,7 @@ cdef inline bint walk_has_enough(const Walk* walk) noexcept nogil:
 
 
 cdef int group_begin(Walk* walk, const uint8_t* tie, size_t size) noexcept nogil:
-    """Give the entries so far, unless the next ones tie with them."""
+    """Start a new group and output the previous one, unless the next term ties with it."""
     if size == walk.tie_size and (size == 0 or memcmp(tie, walk.tie, size) == 0):
         return OK
     walk.tie = tie
@@ -535,7 +547,7 @@ cdef inline int step_back(Cursor* cursor, uint32_t field) noexcept nogil:
 
 
 cdef int group_read(Walk* walk, Cursor* cursor) noexcept nogil:
-    """The wanted entries of the term at the cursor, which goes behind it; E_NOT_FOUND: behind all."""
+    """Add the candidates of the cursor's term to the group, and advance. E_NOT_FOUND means the end of the tree."""
     cdef const uint8_t* term = cursor.key
     cdef size_t size = cursor.key_size
     cdef Block block
@@ -563,7 +575,7 @@ cdef int block_take(Walk* walk, const Block* block) noexcept nogil:
 
 
 cdef int group_give(Walk* walk) noexcept nogil:
-    """Give the entries of the group, in the order of the other keys, and empty it."""
+    """Sort the group by the remaining keys, output those of its entries that fall in the page, and empty it."""
     cdef IdList sorted
     cdef size_t index
     cdef int code = OK

@@ -1,4 +1,13 @@
-"""Read paths, and follow them through documents."""
+"""Extracts the values at property paths, such as `Lines[].Product` or `Tags.Count`, from documents for an index.
+
+FieldPaths is a FeedProgram (feed.pyx) that makes one entry for each document. A path is parsed into *steps*. A step is
+a name, or NULL for `[]`. Arrays on the way yield each of their items. If a document has no property of a step's name,
+the step may be a property that C# gives to such a value, such as Count or Year, which is then computed. The *entries*
+of an object are its key-value pairs, which `[]` yields.
+
+A property's name may itself contain dots, so `ship.city` also matches `{"ship.city": ...}`. If a document has both
+forms, the nested one wins, unless the whole path is in single quotes.
+"""
 
 from libc.stdint cimport UINT64_MAX
 from libc.stdlib cimport calloc, free
@@ -26,7 +35,7 @@ cdef enum PathKind:
 
 
 cdef class FieldPaths(FeedProgram):
-    """One entry a document: each field gets what lies at its path."""
+    """A program that makes one entry for each document, in which each field has the values at its path."""
 
     def __cinit__(self, fields):
         cdef FieldPath* path
@@ -239,7 +248,7 @@ cdef int path_step(Work* work, const FieldPath* path, uint32_t* step, uint32_t e
 
 cdef uint32_t path_stored(const FieldPath* path, uint32_t step, uint32_t end, const BlittableValue* holder,
                           BlittableValue* out) noexcept nogil:
-    """The step before `end` up to which stored names lead through objects, the furthest one, and its value."""
+    """Follow stored properties from `step` as far as possible, up to `end`. Return the step reached, and set `out`."""
     cdef const uint8_t* name = path.steps[step].name
     cdef BlittableValue found, inner
     cdef uint32_t furthest = step

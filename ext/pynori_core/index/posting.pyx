@@ -1,4 +1,13 @@
-"""Write, read and merge blocks of entry ids."""
+"""Encodes, decodes and merges postings: the ascending ids of the entries that have a term.
+
+Postings are stored in *blocks*. A block's first id is in its key, and its value has one of four encodings: a single id
+(BLOCK_ONE), consecutive ids (BLOCK_RUN), a bitmap (BLOCK_BITS), or varint distances (BLOCK_DELTAS). A PostingList is
+the decoded form, into which changes are merged.
+
+In a text field, each id also has a *payload*: the token's frequency and positions in that entry. A larger block of a
+text field has *bounds* too, the shortest entry length for each class of frequency, which let rank.pyx skip the block.
+pynori/indexes/FORMAT.md gives the layouts.
+"""
 
 from libc.stdint cimport UINT16_MAX
 from libc.stdlib cimport free, realloc
@@ -214,7 +223,7 @@ cdef int block_frequencies(const Block* block, uint32_t* out) noexcept nogil:
 
 
 cdef inline size_t varints_size(const uint8_t* here, const uint8_t* end, uint32_t count) noexcept nogil:
-    """Bytes of so many varints, or more than there are when they do not end in time."""
+    """Return the size in bytes of `count` varints, or more than `end - here` if the data ends before they do."""
     cdef const uint8_t* start = here
     cdef uint64_t ones = <uint64_t>0x0101010101010101
     while count >= 8 and end - here >= 8:
@@ -288,7 +297,9 @@ cdef size_t run_length(const PostingList* list, size_t start, size_t limit) noex
 
 
 cdef size_t block_write(const PostingList* list, size_t start, bint spread, Output* out) noexcept nogil:
-    """`spread`: of what does not fit into one block of distances, take half: ids may come between them later."""
+    """Encode one block from the ids at `start`, and return how many it holds.
+
+    spread: split ids that overflow one block in half, to leave room for later inserts between them."""
     cdef size_t count, left
     if list.with_payload:
         return payload_write(list, start, spread, out)
@@ -315,7 +326,7 @@ cdef size_t block_write(const PostingList* list, size_t start, bint spread, Outp
 
 
 cdef size_t before_run(const PostingList* list, size_t start, size_t count) noexcept nogil:
-    """Shorten a block to what stands before a run that deserves its own."""
+    """Return a reduced `count`, so that the block ends before a run that is long enough for a block of its own."""
     cdef size_t index
     cdef size_t run = 1
     cdef size_t end = start + count + BLOCK_RUN_MIN

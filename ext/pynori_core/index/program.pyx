@@ -1,4 +1,12 @@
-"""Evaluate a program for each document that an index takes."""
+"""Runs a compiled map expression on each document, to feed an index without the GIL.
+
+ExpressionFeed is a FeedProgram (feed.pyx). The expression numbers its fields in its own way, and `numbers` translates
+them to the index's field numbers. If `numbers` is a NamedFields, fields are resolved by name instead (named.pyx), and a
+document may be *declined*, which leaves it to Python.
+
+The documents that an expression reads with LoadDocument are its *references*. They are collected, together with the id
+of the document being indexed, until `take_references` is called.
+"""
 
 cimport cython
 from cpython.unicode cimport PyUnicode_DecodeUTF8
@@ -50,7 +58,7 @@ cdef class ExpressionFeed(FeedProgram):
             evaluation_close(&self.evaluation)
 
     def take_references(self):
-        """(document, [(id, collection or None)]) of what was fed since the last call."""
+        """Return (document id, [(loaded id, collection or None)]) for each document fed since the last call."""
         cdef const uint8_t* here = self.references.data
         cdef const uint8_t* end = here + self.references.size
         found = []
@@ -81,7 +89,7 @@ cdef int forward_value(void* context, uint32_t field, const FieldValue* value) n
 
 
 cdef int forward_end(void* context) noexcept nogil:
-    """An entry without any value is none."""
+    """Finish the current entry, unless it has no values."""
     cdef const FieldSink* inner = (<ExpressionFeed>context).inner
     if not (<ExpressionFeed>context).has_values:
         return OK
@@ -128,7 +136,7 @@ cdef void write_text(Output* output, const uint8_t* text, size_t size) noexcept 
 
 
 cdef bint note_references(Output* output, const Evaluation* evaluation, const FeedDocument* document) noexcept nogil:
-    """Also those of a document that failed: when what it loads changes, it may succeed."""
+    """Record what a document has loaded, even if it failed, since it may succeed when those documents change."""
     cdef const Reference* reference = evaluation.references
     write_text(output, document.item.id, document.item.header.id_size)
     while reference != NULL:

@@ -1,4 +1,13 @@
-"""Score entries, pass over those that cannot win, and keep the best."""
+"""Ranks the entries of a full-text field by BM25, and keeps the best ones in a heap.
+
+Each query token has a *stream* (stream.pyx) of the entries that contain it. A *bound* is the highest score that a token
+can give to an entry, computed from statistics stored with each block of ids. Once the heap of *hits* is full, a block
+or entry whose bound does not beat the worst hit is not scored. The result is the same as if all were scored.
+
+A query for any of several tokens is processed in *windows* of up to WINDOW_IDS consecutive ids. A first pass counts the
+tokens of each entry in the window, and a second adds up their scores. `ranking_given` ranks a known list of entries
+instead. In this file, a *place* is an index into an array of ids.
+"""
 
 from libc.math cimport log
 from libc.stdint cimport UINT32_MAX, UINT64_MAX, uint16_t
@@ -118,7 +127,7 @@ cdef int rank_phrase(IndexTrees* trees, uint32_t field, const QueryToken* tokens
 
 cdef int ranking_open(Ranking* ranking, IndexTrees* trees, uint32_t field, const QueryToken* tokens, size_t count,
                       uint64_t skip, uint64_t limit) noexcept nogil:
-    """The caller closes or finishes the ranking whatever the code."""
+    """Open a stream for each token and compute its weight. The caller must close or finish even after an error."""
     cdef const FieldRecord* record = &trees.fields.records[field]
     cdef RankedToken* token
     cdef double having
@@ -145,7 +154,7 @@ cdef int ranking_open(Ranking* ranking, IndexTrees* trees, uint32_t field, const
 
 cdef int ranking_finish(Ranking* ranking, int code, uint64_t skip, IdList* out, double** scores,
                         uint64_t* total) noexcept nogil:
-    """Hand the hits behind `skip` over, and close."""
+    """Sort the hits, output those after the first `skip` with their scores, and close the ranking."""
     cdef size_t count = ranking.hit_count - min(skip, ranking.hit_count)
     cdef size_t index
     if code != OK:
@@ -188,7 +197,7 @@ cdef double token_score(Ranking* ranking, RankedToken* token, uint32_t place) no
 
 
 cdef inline double token_bound(Ranking* ranking, RankedToken* token, uint32_t place) noexcept nogil:
-    """At least `token_score`, without a look at the entry's length."""
+    """Return an upper bound of `token_score`, without reading the entry's length."""
     if unlikely(token.bounded != token.stream.block.first):
         block_bound(ranking, token)
     return token.bounds[frequency_class(stream_frequency(&token.stream, place))]
@@ -218,7 +227,7 @@ cdef inline bint may_win(const Ranking* ranking, double score, uint64_t id) noex
 # ---- entries that have any token
 
 cdef int ranking_any(Ranking* ranking) noexcept nogil:
-    """Count and rank them. Each id is looked at for the total, unless a single token has entries."""
+    """Count and rank the entries that have any token. Counting visits every id, unless only one token has entries."""
     cdef RankedToken* token = NULL
     cdef Window* window
     cdef uint64_t start = 0
@@ -252,7 +261,7 @@ cdef void ranking_one(Ranking* ranking, RankedToken* token) noexcept nogil:
 
 
 cdef inline void offer_alone(Ranking* ranking, RankedToken* token, uint32_t place) noexcept nogil:
-    """Let an entry compete that has no other token."""
+    """Score an entry that has only this token and add it to the hits, unless its bound rules it out."""
     if may_win(ranking, token_bound(ranking, token, place), token.stream.ids[place]):
         hit_add(ranking, token_score(ranking, token, place), token.stream.ids[place])
 
@@ -328,14 +337,16 @@ cdef int ranking_given(Ranking* ranking, const uint64_t* ids, size_t count, Bonu
 
 
 cdef void ranking_offer(Ranking* ranking, uint64_t id, Bonus* bonuses, size_t bonus_count) noexcept nogil:
-    """Let an entry compete. Ids ascend from call to call."""
+    """Score an entry and add it to the hits, unless its bound rules it out. Ids must ascend from call to call."""
     if may_win(ranking, entry_sum(ranking, id, bonuses, bonus_count, False), id):
         hit_add(ranking, entry_sum(ranking, id, bonuses, bonus_count, True), id)
 
 
 cdef inline double entry_sum(Ranking* ranking, uint64_t id, Bonus* bonuses, size_t bonus_count,
                              bint exact) noexcept nogil:
-    """An entry's score, or its bound. Both add up in the same order, so rounding cannot put the bound below."""
+    """Return an entry's score if `exact`, and otherwise its bound.
+
+    Both are summed in the same order, so rounding cannot make the bound smaller than the score."""
     cdef RankedToken* token
     cdef Bonus* bonus
     cdef double sum = 0

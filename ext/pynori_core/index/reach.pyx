@@ -1,4 +1,12 @@
-"""Take a test apart by kinds of terms, and join what the parts find."""
+"""Runs a search condition that can match terms of several kinds, by splitting it into one search for each kind.
+
+Terms sort by kind first (boolean, number, string, timestamp, duration), so one interval covers only one kind. A test's
+`reach`, which bounds.pyx sets, says what is searched besides its own interval. REACH_OWN adds nothing. REACH_BOTH adds
+the interval `other`, such as the duration that a number means as ticks. REACH_ELSE adds `other` only if the field has
+no terms of the first kind. REACH_WRITTEN adds the values of all other kinds whose text matches a string condition.
+
+`reach_next` yields the additional searches. A *moment* is a timestamp, and its *spelling* is its format (times.pyx).
+"""
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t
 
@@ -102,7 +110,7 @@ cdef int kind_find(IndexTrees* trees, uint32_t field, uint8_t kind) noexcept nog
 
 
 cdef size_t first_moment(const uint8_t* bound, size_t bound_size, bint lower, uint8_t* out) noexcept nogil:
-    """The lowest term of a moment whose text is not below a bound of strings; its size."""
+    """Write the lowest timestamp term whose text is not below a string bound, by binary search. Return its size."""
     cdef uint8_t string[TERM_ROOM]
     cdef uint64_t low = 0
     cdef uint64_t high = (<uint64_t>TICKS_MAX + 1) * SPELLINGS
@@ -119,7 +127,7 @@ cdef size_t first_moment(const uint8_t* bound, size_t bound_size, bint lower, ui
 
 
 cdef inline size_t nth_moment(uint64_t index, uint8_t* out) noexcept nogil:
-    """Terms of moments counted in their order. Only a midnight is spelt as a day."""
+    """Write the timestamp term with this rank in term order. Only a midnight can have the date-only spelling."""
     cdef int64_t ticks = <int64_t>(index // SPELLINGS)
     cdef uint8_t spelling = <uint8_t>(index % SPELLINGS)
     if spelling == SPELT_DAY and ticks % (<int64_t>86400 * TICKS_PER_SECOND):

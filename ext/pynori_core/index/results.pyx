@@ -1,4 +1,9 @@
-"""The documents of an index's entries as the JSON of an answer, without a Python object for any of them."""
+"""Writes the JSON of a query's result documents, without creating a Python object for any of them.
+
+For each entry id, `write_documents` reads the document id from the index, finds the document in a snapshot, and appends
+its JSON to one buffer. Documents that were deleted after indexing are skipped and counted. A short list is written with
+the GIL held. If it contains a large document, the rest is written with the GIL released.
+"""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint64_t
@@ -11,27 +16,27 @@ from pynori_core.documents cimport (
 from pynori_core.trees cimport Cursor, cursor_init
 
 cdef enum:
-    SHORT_RESULTS = 64             # so few are written sooner than the interpreter's lock is given up and had again
+    SHORT_RESULTS = 64             # writing this many is faster than releasing and retaking the GIL
 
 
 cdef struct Writing:
-    size_t start                   # of the entries: the next one
-    size_t missing                 # of them whose document is gone
-    size_t size_max                # bytes; behind the result that reaches it the piece ends
+    size_t start                   # position of the next entry
+    size_t missing                 # number of entries whose document is gone
+    size_t size_max                # writing stops after the result that reaches this many bytes
     const uint8_t* before          # each result
     size_t before_size
     const uint8_t* behind
     size_t behind_size
-    bint keeps_lock                # a large document ends that, and with it the call of documents_write
+    bint keeps_lock                # the GIL is held; a large document clears this and ends documents_write
     int index_code                 # what went wrong in the index
 
 
 def write_documents(IndexSnapshot index not None, DocumentSnapshot documents not None, ids not None, size_t start,
                     size_t size_max, bytes before not None, bytes behind not None):
-    """The JSON of the documents of entries from `start` on, each between two texts.
+    """Return the JSON of the entries' documents from position `start` on, each between `before` and `behind`.
 
-    Ends behind the result with which it has `size_max` bytes. Gives (JSON, where to go on, how many entries had no
-    document any more). Raises IndexError for an entry that is not there, and what damage raises.
+    Writing stops after the result that reaches `size_max` bytes. Returns (JSON, the position to continue from, the
+    number of entries without a document). Raises IndexError for a missing entry, and the usual errors for damage.
     """
     cdef const uint64_t* data = NULL
     cdef size_t count = 0
@@ -75,7 +80,7 @@ def write_documents(IndexSnapshot index not None, DocumentSnapshot documents not
 
 cdef int documents_write(View* index, Snapshot* documents, const uint64_t* ids, size_t count, Writing* writing,
                          Output* output) noexcept nogil:
-    """What went wrong with the documents; an error of the index stands in `writing`."""
+    """Append documents. Return any error of the document store; an error of the index goes into `writing`."""
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     cdef Cursor cursor
     cdef EntryView entry

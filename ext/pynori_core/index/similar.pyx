@@ -1,6 +1,7 @@
-"""The terms of a field that are most like a word, by one walk over its strings without the interpreter.
+"""Finds the terms of a field that are most similar to a word, in one pass over its strings without the GIL.
 
-The walk keeps the best terms so far. The worst of them is the least likeness that a later term needs.
+*Likeness* is a similarity from 0 to 1 (text/likeness.pyx). Candidates are collected until there are twice `limit`, and
+are then sorted and cut back to `limit`. The worst one that remains sets the minimum for later terms.
 """
 
 from libc.stddef cimport size_t
@@ -82,7 +83,7 @@ cdef int similar_walk(IndexTrees* trees, uint32_t field, const Likeness* likenes
 
 
 cdef int similar_count(Cursor* cursor, uint64_t* entries) noexcept nogil:
-    """Count the entries of the term at the cursor, which goes behind it."""
+    """Count the entries of the term at the cursor, and move the cursor past that term."""
     cdef const uint8_t* key = cursor.key
     cdef size_t size = cursor.key_size - 8
     cdef Value value

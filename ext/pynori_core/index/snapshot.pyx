@@ -1,4 +1,15 @@
-"""Answer questions about one index: sets, terms, order, entries."""
+"""Defines IndexSnapshot, through which queries search, sort and read an index as of one commit.
+
+The methods convert Python arguments, call the search, order and rank code, and wrap the resulting entry ids as Matches
+or Ordered. `within` restricts a call to a set of candidate entries. Long operations release the GIL.
+
+Any number of threads may share a snapshot. `enter` counts the caller in `state` and gives it a *view*, a private copy
+of the transaction and tree handles. Each `enter` is paired with `exit`, or with `leave`, which also raises any error.
+After `close`, new calls fail, and the last call in progress ends the transaction.
+
+A *look* is one read of an entry's value from a column. Looks are reported to the cache in columns.pyx, which decides
+when to load a column into memory.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
@@ -22,14 +33,14 @@ from itertools import compress
 from pynori_core.base import CorruptError
 
 cdef enum:
-    SORTED_VALUES_STEP = 4096      # of an `in`, between two offers of the interpreter's lock
+    SORTED_VALUES_STEP = 4096      # values of an `in` that are sorted before the GIL is offered to other threads
     TERMS_PART_BYTES = 65536       # of a list of terms, likewise
     FEW_WITHIN = 512               # looking at so few entries is not worth giving up the interpreter's lock
     TERMS_DEFAULT = 1024
     COUNT_LIMIT_DEFAULT = 100000
     WIDE_SHARE = 1024              # looks that a range counts for, as a part of all entries
     COLUMN_LOOKS_MIN = 128         # for fewer a column in memory makes no difference
-    PRESENCE_RATIO = 64            # so many times fewer entries are looked at rather than all that have a field listed
+    PRESENCE_RATIO = 64            # `exists` tests each candidate if the field has this many times more entries
 
 cdef object UNSET = object()
 cdef bytes BEHIND_TEXTS = b"\xff"      # no byte of UTF-8
@@ -64,7 +75,7 @@ cdef class IndexSnapshot:
         trees_release(&self.trees)
 
     def close(self):
-        """Give the snapshot back, at once or when those inside have left. Closing twice does no harm."""
+        """Release the snapshot, at once or when the calls in progress have finished. Closing twice is harmless."""
         cdef uint64_t before
         while True:
             before = atomic_load64(&self.state)
@@ -204,7 +215,7 @@ cdef class IndexSnapshot:
         return run_test(self, &test, within, True)
 
     def ranges(self, uint32_t field, bounds not None):
-        """Entries with a value in one of these ranges, from the low one on to below the high one."""
+        """Return the entries with a value in any of these (low, high) ranges, each including low and excluding high."""
         cdef TermTest test
         cdef View view
         cdef IdList found
@@ -617,7 +628,7 @@ cdef Matches run_phrase(IndexSnapshot snapshot, uint32_t field, TokenList tokens
 
 
 cdef Ordered take_ranked(IndexSnapshot snapshot, View* view, int code, IdList* found, double* scores, uint64_t total):
-    """Leave with the result of a ranking."""
+    """Leave the snapshot and return a ranking as an Ordered. On an error, free the ranking and raise."""
     if code != OK:
         ids_release(found)
         free(scores)
@@ -628,7 +639,7 @@ cdef Ordered take_ranked(IndexSnapshot snapshot, View* view, int code, IdList* f
 # ---- running
 
 cdef Matches take(IndexSnapshot snapshot, View* view, int code, IdList* found):
-    """Leave with a list of ids, which need not be finished."""
+    """Sort `found`, leave the snapshot and return the ids as Matches. On an error, free them and raise."""
     if code == OK:
         code = ids_finish(found)
     if code != OK:
@@ -646,7 +657,7 @@ cdef ColumnArray bring_column(IndexSnapshot snapshot, View* view, uint32_t field
 
 
 cdef ColumnArray column_for(IndexSnapshot snapshot, View* view, uint32_t field, uint64_t looks):
-    """Give the call the field's column as an array, if there is one, in the place of that of another field."""
+    """Attach the field's cached column array to the view, replacing any other. Return the array, or None."""
     cdef ColumnArray found
     view.trees.array = NULL
     if looks < COLUMN_LOOKS_MIN or snapshot.trees.fields.records[field].flags & FIELD_TEXT:
@@ -675,7 +686,7 @@ cdef Matches presence(IndexSnapshot snapshot, uint32_t field):
 
 
 cdef Matches run_test(IndexSnapshot snapshot, const TermTest* test, Matches within, bint wide=False):
-    """wide: it may be a range of many terms."""
+    """Return the entries that pass a test. `wide` says that the test may be a range of many terms."""
     cdef View view
     cdef IdList found
     cdef const uint64_t* ids = within.ids if within is not None else NULL
@@ -708,7 +719,7 @@ def chosen_terms(IndexSnapshot snapshot not None, uint32_t field, choose, size_t
 
 
 cdef Matches run_list(IndexSnapshot snapshot, TermTest* test, terms, Matches within):
-    """For sorted terms, which may repeat."""
+    """Return the entries that have any of these terms, which must be sorted and may repeat."""
     cdef bytearray offsets = bytearray()
     cdef bytearray part = bytearray()
     cdef list parts = []               # one growing buffer would be copied with the GIL
@@ -812,7 +823,7 @@ cdef bytes lowered(str text):
 
 
 cdef bytes document_key(str text):
-    """A text in lower case as ids are, cut where no id is that long."""
+    """Lower-case a string as ids are, and truncate it to one byte more than the longest key."""
     return lowered(text)[:ID_KEY_SIZE_MAX + 1]
 
 

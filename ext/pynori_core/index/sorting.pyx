@@ -1,4 +1,12 @@
-"""Sort by radix from the highest bits that differ. Keys that come in order, such as ids that count up, do not move."""
+"""A stable radix sort of byte strings, which puts the keys of a batch into the order of a tree.
+
+Each item has a *cache*: 8 bytes of its key as a big-endian integer, so that most steps do not read the key itself.
+`depth` is the offset in the key at which the bytes after the cache begin. Items are distributed by the highest 8 bits
+in which their caches differ. When all caches of a part are equal, they are refilled with the next 8 bytes.
+
+Items that are already in order, such as ascending ids, are not moved. A caller that passes a nonzero `depth` to
+`sort_bytes` has filled the caches itself.
+"""
 
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
@@ -37,7 +45,7 @@ cdef uint64_t sort_cache(const uint8_t* data, uint32_t size, uint32_t depth) noe
 
 
 cdef void sort_few(SortItem* items, size_t count, uint32_t depth) noexcept nogil:
-    """By insertion; `depth` is where the bytes behind the caches begin."""
+    """Insertion sort by the caches, and then by the bytes of the keys from `depth` on."""
     cdef SortItem moved
     cdef size_t index, place
     for index in range(1, count):
@@ -58,8 +66,10 @@ cdef inline bint item_less(const SortItem* left, const SortItem* right, uint32_t
 
 
 cdef void sort_deep(SortItem* items, SortItem* spare, size_t count, uint32_t depth) noexcept nogil:
-    """Sort by the caches, then by the bytes behind them. A part of more than half goes on in the loop, so that the
-    stack stays small."""
+    """Sort by the caches, and then by the bytes after them.
+
+    A part with more than half of the items is handled by the loop instead of recursion, to keep the stack small.
+    """
     cdef SortItem* large
     cdef size_t index, start, large_count
     cdef uint64_t differing
@@ -110,7 +120,9 @@ cdef void distribute(SortItem* items, SortItem* spare, size_t count, int shift) 
 
 
 cdef bint caches_refill(SortItem* items, size_t count, uint32_t depth) noexcept nogil:
-    """Take the next 8 bytes; behind the last ones the sizes, since a key may end in zeros. False: all are equal."""
+    """Load the next 8 bytes of each key into its cache. Return False if all keys are equal.
+
+    When all keys have ended, the caches get the sizes, because a key may end in zero bytes."""
     cdef size_t index
     cdef bint more = False
     for index in range(count):

@@ -1,4 +1,7 @@
-"""Open and close one index; the door to the classes of index storage."""
+"""Defines IndexStore, which opens the storage environment of one index and hands out its snapshots and writers.
+
+The store also owns the cache of columns (columns.pyx) that all its snapshots share.
+"""
 
 cimport cython
 from libc.stdint cimport uint64_t
@@ -18,7 +21,7 @@ cdef class IndexStore:
 
     @staticmethod
     def create(directory, *, uint64_t scratch_bytes_max=0, uint64_t checkpoint_bytes=0, key=None):
-        """None: in memory."""
+        """Create an empty index in a directory, or in memory if `directory` is None."""
         cdef IndexStore store = IndexStore.__new__(IndexStore)
         cdef WriteTxn txn
         cdef IndexTrees trees
@@ -50,7 +53,7 @@ cdef class IndexStore:
         return store
 
     def close(self):
-        """Busy while a snapshot or a writer is open."""
+        """Close the index. Raises Busy while a snapshot or a writer is open."""
         self.env.close()
         self.columns.clear()
 
@@ -77,7 +80,7 @@ cdef class IndexStore:
         return snapshot_open(self.env.read(), self.columns)
 
     def write(self):
-        """Waits for the writer before."""
+        """Begin a write transaction, after waiting for the previous writer to finish."""
         return writer_open(self.env.write(), self.columns)
 
     def checkpoint(self):

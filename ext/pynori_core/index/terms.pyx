@@ -1,4 +1,12 @@
-"""Make terms of values, and values of terms."""
+"""Encodes field values as terms, which are byte strings that sort in the order of the values, and decodes them.
+
+The first byte is the kind, so null < false < true < numbers < strings < timestamps < durations. No term is a prefix of
+another, so more bytes may follow it in a key.
+
+A number is its double, with the bits transformed so that they sort. From 2^53 on, two more bytes give the distance of
+the exact integer from that double. A string is its text followed by 00, with the bytes 00 and 01 escaped. A string
+longer than TERM_TEXT_MAX is truncated, and a hash of all of it is appended. times.pyx encodes timestamps and durations.
+"""
 
 from cpython.bool cimport PyBool_Check
 from cpython.float cimport PyFloat_AS_DOUBLE, PyFloat_Check
@@ -47,7 +55,7 @@ cdef extern from "pynori_number.h":
 cdef size_t number_write(double number, int64_t distance, uint8_t* out) noexcept nogil:
     cdef uint64_t bits
     if number == 0:
-        number = 0                 # of the two zeros one
+        number = 0                 # turn -0.0 into 0.0
     bits = double_bits(number)
     bits = ~bits if bits >> 63 else bits | (<uint64_t>1 << 63)
     out[0] = TERM_NUMBER
@@ -246,7 +254,7 @@ cdef size_t term_text(const uint8_t* term, size_t size, uint8_t* out) noexcept n
 
 
 cdef size_t number_text(const uint8_t* term, size_t size, uint8_t* out) noexcept nogil:
-    """Whole numbers of 64 bits have neither point nor exponent."""
+    """Write a number term as text. Integers that fit 64 bits get neither a decimal point nor an exponent."""
     cdef double number = term_double(term)
     cdef uint64_t nearest
     if isinf(number) or isnan(number):

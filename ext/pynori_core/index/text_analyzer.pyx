@@ -1,4 +1,8 @@
-"""The engine's own analyzers (analyze.pxd) as what an index takes to cut the texts of a field, natively or not."""
+"""Adapts the built-in analyzers of text/analyze.pyx to the TextAnalyzer interface that an index uses.
+
+An analyzer splits a string into tokens. A built-in one is fully described by an integer that holds its tokenizer and
+flags. The same object serves both native feeds and documents that Python indexes.
+"""
 
 cimport cython
 from libc.stddef cimport size_t
@@ -10,7 +14,7 @@ from pynori_core.text cimport ANALYZER_MAX, TOKENIZE_MASK, AnalyzeCursor, Token,
 
 cdef int analyze(void* state, const uint8_t* text, size_t size, uint32_t first, const TokenSink* sink,
                  uint32_t* next_position) noexcept nogil:
-    """Positions go on behind those of the values before."""
+    """Pass each token of a string to the sink. Positions begin at `first`, after those of earlier values."""
     cdef AnalyzeCursor cursor
     cdef Token token
     cdef int code
@@ -33,6 +37,6 @@ cdef class NativeAnalyzer(TextAnalyzer):
         if analyzer > ANALYZER_MAX or analyzer & TOKENIZE_MASK == TOKENIZE_MASK:
             raise ValueError(f"{analyzer} is not an analyzer")
         self.analyzer = analyzer
-        # The number is all that there is to say: it stands where a pointer to more would.
+        # The number is the analyzer's entire state, so it is stored in the pointer itself.
         self.state = <void*><uintptr_t>analyzer
         self.analyze = analyze

@@ -1,4 +1,9 @@
-"""Tell times from other texts; write them again."""
+"""Recognizes strings that are timestamps or durations, encodes them as terms, and converts such terms back to text.
+
+A *moment* is a timestamp and a *span* is a duration. Both are stored as big-endian ticks of 100 ns, so they sort by
+time. A span has its sign bit flipped, so that negative ones come first. A moment is in UTC, which is assumed if the
+string has no zone. Its last byte is its *spelling*: whether the string was only a date, had no zone, or had one.
+"""
 
 from libc.string cimport memchr, memcpy
 
@@ -32,7 +37,7 @@ cdef size_t term_time(const uint8_t* text, size_t size, uint8_t* out) noexcept n
         return 0
     if text[4] == c'-':
         return term_time_moment(text, size, out)
-    # Without seconds, 12:30 may be anything.
+    # Seconds are required, because a string like 12:30 need not be a duration.
     colon = <const uint8_t*>memchr(text, c':', size - 3)
     if colon == NULL or colon[3] != c':' or not span_parse(text, size, &ticks):
         return 0

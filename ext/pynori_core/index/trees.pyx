@@ -1,4 +1,13 @@
-"""Create, open and read the trees of an index."""
+"""Creates and opens the six trees of an index, and provides the basic reads and writes on them.
+
+"meta" holds the state of the index, its fields, and values that Python stores. "documents" maps a document's key to the
+ids of its entries. "entries" maps an entry id to its *record*, which lists its terms. "terms" maps a field and term to
+blocks of entry ids. "lengths" holds the number of tokens of each entry in a text field, for ranking. "columns" holds
+the first 8 bytes of each entry's term, for sorting and filtering. The last two are stored in blocks, each for one
+*group* of consecutive entry ids.
+
+This file also checks a query's deadline. Codes such as X1 in messages name the invariants in pynori/indexes/FORMAT.md.
+"""
 
 from libc.stdint cimport UINT64_MAX
 from libc.stdlib cimport free, realloc
@@ -204,7 +213,7 @@ cdef int trees_save(IndexTrees* trees) noexcept nogil:
 
 
 cdef inline bint same_record(const uint8_t* data, const FieldRecord* record) noexcept nogil:
-    """Whether both are the same: most commits change the counts of few fields."""
+    """Return whether a field's stored record is unchanged, as most are in a typical commit."""
     return memcmp(data, record, sizeof(FieldRecord)) == 0
 
 

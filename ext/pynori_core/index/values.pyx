@@ -1,4 +1,10 @@
-"""Read numbers of entries; count terms."""
+"""Computes values over a set of entries: their numbers, aggregates of them, and how many entries have each term.
+
+Numbers are read from the entries' records. Terms are counted in one of two ways. `counts_of_terms` walks all terms of
+the field, and counts the ids of each that are in `within`. If an entry has at most one term and `within` is small,
+`counts_of_column` tallies each entry's *prefix* (the first 8 bytes of its term, from the column) instead, and then
+looks up the term of each prefix. It returns E_BUSY if there are too many prefixes, and the first way is used after all.
+"""
 
 from libc.math cimport NAN, isnan
 from libc.stdint cimport UINT64_MAX, uint8_t
@@ -9,8 +15,8 @@ from pynori_core.base cimport E_BUSY, E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, E_TOO
 from pynori_core.trees cimport Cursor, cursor_init, cursor_next
 
 cdef enum:
-    COUNTS_RATIO = 100             # so many times fewer entries are counted one by one rather than all terms walked
-    PREFIXES_MAX = 1024            # different ones among more entries than that; beyond it the terms are walked
+    COUNTS_RATIO = 100             # a set is small if the field has more than this many times as many entries
+    PREFIXES_MAX = 1024            # distinct prefixes of a set that is not small; with more, the terms are walked
 
 cdef struct Tally:
     uint64_t prefix
@@ -222,7 +228,7 @@ cdef void count_give(const uint8_t* term, size_t size, uint64_t common, Output* 
 
 cdef int block_common(IndexTrees* trees, Cursor* cursor, const IdBits* bits, const uint64_t* within, size_t count,
                       bint spread, uint64_t* common) noexcept nogil:
-    """Add how many ids of the block are in `within`; `spread`: these lie too far apart for bits."""
+    """Add the number of the block's ids that are in `within` to `common`. With `spread`, there is no bitmap to use."""
     cdef uint64_t ids[BLOCK_RUN_MAX]
     cdef Block block
     cdef uint32_t index

@@ -1,7 +1,8 @@
-"""The entries of many wildcard patterns, by one walk over the terms of a field.
+"""Finds the entries of many wildcard patterns in a single pass over the terms of a field.
 
-A term that fits a pattern holds every run of the pattern's plain bytes. So each pattern waits in a table under one run
-of up to four bytes, the one that the fewest patterns share, and a term is tried only against those under its own runs.
+A *run* is up to four consecutive literal bytes of a pattern. Any term that matches the pattern contains all its runs.
+So each pattern is put into a hash table under one run, the one that the fewest patterns share. A term is then tested
+only against the patterns that are filed under its own substrings.
 """
 
 from libc.stddef cimport size_t
@@ -108,7 +109,7 @@ cdef int wildcards_walk(IndexTrees* trees, uint32_t field, Wildcards* table, uin
 
 cdef int wildcards_try(IndexTrees* trees, Cursor* cursor, Wildcards* table, const uint8_t* text,
                        size_t size) noexcept nogil:
-    """Give the block at the cursor to each pattern that its text fits."""
+    """Add the ids of the block at the cursor to each pattern that matches the block's term, given as `text`."""
     cdef Wildcard* each
     cdef uint32_t run, mask
     cdef size_t run_size, end

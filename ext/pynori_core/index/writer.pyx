@@ -1,4 +1,12 @@
-"""Put, delete and feed documents; commit or abort."""
+"""Defines IndexWriter, one write transaction on an index.
+
+Documents arrive in two ways. `put` takes entries that Python has computed. `feed` reads documents from a snapshot and
+evaluates a native program on them without the GIL (feed.pyx). Both add to a *batch* in memory (batch.pyx). `flush`
+merges the batch into the trees (flush.pyx) when it grows large, before an operation that needs the trees to be current,
+and at commit.
+
+A writer must be used by one thread at a time.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -136,8 +144,10 @@ cdef class IndexWriter:
             self.flush()
 
     def put_object(self, str document_id not None, bytes row not None, fields not None, bytes stored):
-        """As put, one entry of a blittable object: `fields` are (name as bytes, number). Whether it did: objects and
-        arrays within, and text fields, are for put."""
+        """Put a document with one entry, taken from the binary object `row`. `fields` lists (name as bytes, number).
+
+        Returns False without a change if a field is a text field or holds an object or array. Use `put` then.
+        """
         cdef const uint8_t* kept = <const uint8_t*>PyBytes_AS_STRING(stored) if stored is not None else NULL
         cdef BlittableValue root, value
         cdef FieldSink sink
@@ -194,7 +204,7 @@ cdef class IndexWriter:
         return self.checked(batch_entry(&self.batch, data, len(stored) if stored is not None else 0))
 
     def delete(self, str document_id not None):
-        """Whether it had entries."""
+        """Remove a document from the index, and return whether it had any entries."""
         cdef uint64_t before
         self.live()
         self.flush()
@@ -261,7 +271,7 @@ cdef class IndexWriter:
         return found
 
     def set_meta(self, str key not None, bytes value):
-        """None removes it."""
+        """Store a value under a key in the index. None removes the key."""
         cdef bytes encoded = meta_key(key)
         cdef int code
         self.live()
@@ -275,7 +285,7 @@ cdef class IndexWriter:
                               PyBytes_AS_STRING(value), <uint64_t>PyBytes_GET_SIZE(value), PUT_UPSERT))
 
     cdef int finish(self) except -1:
-        """Everything is in the trees, and nothing more may come."""
+        """Write everything that is pending to the trees, and end the writer. On an error, abort the transaction."""
         try:
             self.flush()
             self.checked(trees_save(&self.trees))
@@ -298,7 +308,7 @@ cdef class IndexWriter:
             raise CorruptError(f"{self.txn.owner.directory}/{error}", error.offset) from None
 
     def seal(self):
-        """End it and let the journal's thread make it durable, which the PendingCommit tells; the next may begin."""
+        """Commit without waiting, so that the next writer can begin. The PendingCommit reports when it is durable."""
         self.live()
         self.finish()
         return self.txn.seal()
@@ -343,7 +353,7 @@ cdef int put_value(IndexWriter writer, uint32_t field, object value) except -1:
 
 
 cdef int put_text(IndexWriter writer, uint32_t field, object value) except -1:
-    """A text field takes tokens, or strings for its analyzer; what is neither stands for itself."""
+    """Add values to a text field: (token, position) tuples as they are, strings through the analyzer, others whole."""
     cdef list tokens = []
     cdef uint32_t first = 0
     for item in value if isinstance(value, (list, tuple)) else (value,):
@@ -519,7 +529,7 @@ cdef list feed_errors(const Output* errors):
 
 @cython.final
 cdef class Fed:
-    """What a `feed` did."""
+    """The outcome of one call of `feed` or `feed_tombstones`."""
 
     def __repr__(self):
         return (f"Fed(last_etag={self.last_etag}, documents={self.documents}, entries={self.entries}, "
