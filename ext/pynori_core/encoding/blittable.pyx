@@ -1,4 +1,11 @@
-"""Numbers of a document as doubles, and whether two values are equal as JSON."""
+"""Converts the numbers of a blittable (binary) document to doubles, and compares two values for equality as JSON.
+
+The functions that navigate a document are inline, in blittable.pxd. An object or array with offset 0 is empty.
+
+Objects are equal regardless of the order of their properties. A number can be stored as an integer, a decimal, a double
+or its original text. To compare numbers exactly across these forms, each is reduced to its sign, significant digits and
+exponent, so 1, 1.0 and 10e-1 are equal.
+"""
 
 from libc.string cimport memcmp
 
@@ -41,7 +48,7 @@ cdef struct Digits:
 
 
 cdef int64_t exponent_of(const uint8_t* here, const uint8_t* end) noexcept nogil:
-    """The exponent that begins behind an e; beyond 2^56 all are taken as equal."""
+    """Parse the exponent that follows an "e". Digits are ignored once the value has reached 2^56."""
     cdef int64_t value = 0
     cdef bint negative = here[0] == c'-'
     if here[0] == c'-' or here[0] == c'+':
@@ -53,6 +60,7 @@ cdef int64_t exponent_of(const uint8_t* here, const uint8_t* end) noexcept nogil
     return -value if negative else value
 
 
+# Reduce a number of any stored form to its sign, significant digits and decimal exponent.
 cdef void take_apart(const BlittableValue* number, Digits* digits) noexcept nogil:
     cdef const uint8_t* here = digits.small
     cdef const uint8_t* end

@@ -1,8 +1,12 @@
-"""Building a blittable document: containers as they close, and the checked calls around them.
+"""Builds a blittable (binary) document in one pass, from calls that give its values in order.
 
-The idea: a value's bytes go into `data` at once, what its container needs to know of it waits in `slots`. When a
-container closes, its slots are written behind its children, two bytes each when all of these lie within 4,095 bytes.
-Names and shapes gather in the schema, which is put at the end of the document when that is finished.
+A value's bytes are appended to `data` at once. Its *slot*, which holds its type and either its offset or a small inline
+value, waits on the stack `slots`. When a container closes, its slots are written after its children. They are *narrow*
+(2 bytes) if all children are within 4,095 bytes, and *wide* (4 bytes) otherwise.
+
+Property names and *shapes* (the list of names of an object) are collected in the *schema* (schema.pyx), which is
+appended when the document is finished. The first failure is kept in `failure`. Later calls then do nothing, and
+`builder_finish` reports it.
 """
 
 from libc.stdint cimport uint16_t
@@ -98,7 +102,7 @@ cdef void builder_release(Builder* builder) noexcept nogil:
 
 
 cdef void drop_large(Builder* builder) noexcept nogil:
-    """Give back what one large document has left behind."""
+    """Free the buffers if a large document has grown them beyond BUILDER_KEEP_BYTES_MAX."""
     if builder.capacity > BUILDER_KEEP_BYTES_MAX:
         free(builder.data)
         builder.data = NULL
@@ -203,7 +207,7 @@ cdef void write_slots(Builder* builder, const BuilderSlot* slots, uint32_t count
 
 
 cdef uint32_t close_object(Builder* builder, BuilderFrame* frame, BuilderSlot* slots, uint32_t count) noexcept nogil:
-    """Write an object of at least one property; its offset, or 0 with failure set."""
+    """Write an object that has at least one property. Return its offset, or 0 with `failure` set."""
     cdef uint32_t shape
     cdef uint32_t start
     cdef bint wide
@@ -235,7 +239,7 @@ cdef uint32_t close_object(Builder* builder, BuilderFrame* frame, BuilderSlot* s
 
 
 cdef uint32_t close_array(Builder* builder, BuilderFrame* frame, BuilderSlot* slots, uint32_t count) noexcept nogil:
-    """Write an array of at least one item; its offset, or 0 with failure set."""
+    """Write an array that has at least one item. Return its offset, or 0 with `failure` set."""
     cdef uint32_t start
     cdef bint wide = builder.size - frame.data_start + 5 * <size_t>count * frame.has_large > NARROW_DISTANCE_MAX
     if not builder_reserve(builder, 16 + (4 if wide else 7) * <size_t>count):
@@ -268,7 +272,7 @@ cdef bint builder_close(Builder* builder) noexcept nogil:
 # ---- the checked calls -----------------------------------------------------------------------------------------------
 
 cdef bint ready(Builder* builder) noexcept nogil:
-    """Whether a value may be given here; it then takes the name that was given."""
+    """Return whether a value is allowed here, and record a failure if not. It consumes the pending property name."""
     if builder.failure:
         return False
     if builder.depth == 0:
@@ -390,7 +394,7 @@ cdef void builder_string(Builder* builder, const char* text, size_t size) noexce
 # ---- copies ----------------------------------------------------------------------------------------------------------
 
 cdef bint builder_is_server_property(const uint8_t* name, size_t size) noexcept nogil:
-    """Whether this property of @metadata belongs to the server; letter case does not count."""
+    """Return whether the server owns this property of @metadata. The comparison is case-insensitive."""
     cdef int i
     cdef size_t j
     cdef const char* owned
@@ -514,7 +518,7 @@ cdef void find_collection(Builder* builder) noexcept nogil:
 
 
 cdef void write_footer(Builder* builder) noexcept nogil:
-    """Schema, its offset, root slot."""
+    """Append the end of the document: the schema, the schema's offset, and the slot of the root value."""
     cdef Schema* schema = &builder.schema
     cdef uint32_t offset = <uint32_t>builder.size
     if builder.size + schema.used + FOOTER_BYTES > BLITTABLE_BYTES_MAX:

@@ -1,4 +1,10 @@
-"""Documents as Python objects: made of JSON text or of other objects, read in place, written as text again."""
+"""Exposes blittable (binary) documents to Python as read-only objects, and builds them from JSON or Python values.
+
+`Document` is a mapping and `Items` is a sequence. Both read their values in place, on demand, and keep the `owner` of
+the bytes alive. `to_python` converts one to plain dicts and lists, and `to_json` to text.
+
+The literal flags 2 and 4 that are passed to the parser are the options `document` and `unique_names`.
+"""
 
 import collections.abc
 import decimal
@@ -75,7 +81,7 @@ def number_text_object(text):
 
 
 cdef object value_object(const BlittableValue* value, object owner):
-    """A value for Python: containers stay what they are, in place, and keep the owner alive."""
+    """Convert a value for Python. An object or array becomes a view into the bytes, which keeps `owner` alive."""
     cdef const uint8_t* text
     cdef size_t size
     if value.type == BLITTABLE_STRING:
@@ -94,6 +100,7 @@ cdef object value_object(const BlittableValue* value, object owner):
     return number_object(value)
 
 
+# Like `value_object`, but a long string, a decimal or a number stored as text stays an unconverted Value.
 cdef object spelt_object(const BlittableValue* value, object owner):
     cdef const uint8_t* text = NULL
     cdef size_t size = 0
@@ -108,7 +115,7 @@ cdef object spelt_object(const BlittableValue* value, object owner):
 
 
 cdef object python_object(const BlittableValue* value, bint floats):
-    """The same with dicts and lists; recursion is bounded by BLITTABLE_DEPTH_MAX."""
+    """Convert a value to plain dicts, lists and scalars. BLITTABLE_DEPTH_MAX bounds the recursion."""
     cdef BlittableTable table
     cdef BlittableValue child
     cdef const uint8_t* name
@@ -160,7 +167,7 @@ cdef bytes json_bytes(const BlittableValue* value, bint ascii_only):
 
 
 cdef bytes copy_bytes(const BlittableValue* value, uint32_t flags):
-    """A document of its own from a value."""
+    """Return the bytes of a new, self-contained document that is a copy of the value."""
     cdef Builder builder
     cdef ErrorDetail error
     error_clear(&error)
@@ -234,7 +241,7 @@ cdef void build_copy(Builder* builder, const BlittableValue* value) noexcept:
 
 
 cdef int64_t values_left(const BlittableValue* value, int64_t count) noexcept nogil:
-    """`count` less the values within this one, a string for each 32 bytes; the walk ends when none is left."""
+    """Subtract the number of nested values from `count`, stopping once it is used up. 32 string bytes count as one."""
     cdef const uint8_t* text = NULL
     cdef size_t size = 0
     cdef BlittableTable table
@@ -255,7 +262,7 @@ cdef int64_t values_left(const BlittableValue* value, int64_t count) noexcept no
 
 
 cdef int build_value(Builder* builder, object value) except -1:
-    """Give a Python value to the builder; what is inside a container goes in only while all went well so far."""
+    """Add a Python value to the builder. A container's remaining contents are skipped once the builder has failed."""
     let_others_run(builder.slot_count)
     if value is None:
         builder_null(builder)
@@ -320,7 +327,7 @@ cdef bytes checked_bytes(object data):
 
 
 cdef class Value:
-    """What objects and arrays in place have in common. Several threads may read one: nothing is changed."""
+    """The base class of Document and Items. It is immutable, so several threads may read it."""
 
     cdef BlittableValue value
     cdef object owner           # keeps the bytes alive
@@ -550,7 +557,7 @@ def validate(data):
 
 
 def double_of(text):
-    """The nearest double of one JSON number, by the way every reader takes."""
+    """Return the double nearest to one JSON number, using the same conversion as all readers of documents."""
     cdef bytes data = parse_bytes(text, 0)
     cdef BlittableValue root
     cdef double number

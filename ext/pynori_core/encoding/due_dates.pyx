@@ -1,4 +1,9 @@
-"""Tell dates from other texts, by hand: the calendar of the C library takes more, and less."""
+"""Validates the dates in the @expires, @refresh and @archive-at properties of a document's metadata.
+
+A valid date is `2026-12-31`, optionally followed by a T or a space and `23:59`. Seconds, a fraction, and a Z or an
+offset may follow the time. The check is written by hand, because the C library's parser accepts some strings that are
+invalid here and rejects some that are valid.
+"""
 
 from libc.string cimport memcmp, strlen
 
@@ -23,7 +28,7 @@ cdef bint due_date_name(const uint8_t* name, size_t size) noexcept nogil:
 
 
 cdef bint has_digits(const uint8_t* text, const char* form) noexcept nogil:
-    """Whether a text has digits where the form has a 0, and the form's other characters."""
+    """Return whether a text matches a template such as "00:00", in which each 0 stands for any digit."""
     cdef size_t index
     for index in range(strlen(form)):
         if (not c'0' <= text[index] <= c'9') if form[index] == c'0' else text[index] != <uint8_t>form[index]:
@@ -69,6 +74,7 @@ cdef bint is_moment(const uint8_t* text, size_t size) noexcept nogil:
         and two_digits(here + 1) <= 14 and two_digits(minutes) <= 59
 
 
+# Return whether the finished document has an invalid date. If so, `text` and `size` point to it.
 cdef bint due_date_wrong(const Builder* builder, const uint8_t** text, size_t* size) noexcept nogil:
     cdef BlittableValue root
     cdef BlittableValue metadata

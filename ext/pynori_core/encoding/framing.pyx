@@ -1,4 +1,8 @@
-"""Cut a JSON array that arrives piece by piece into runs of whole elements, without parsing them."""
+"""Finds the boundaries between the elements of a JSON array that arrives in pieces, without parsing them.
+
+A small state machine tracks only strings, escapes and bracket depth, and keeps its state from piece to piece. That is
+enough to tell where an element ends, so the caller can give complete elements to the parser. Elements must be objects.
+"""
 
 cimport cython
 
@@ -9,7 +13,7 @@ from pynori_core.base import JsonError
 
 @cython.final
 cdef class ArrayFramer:
-    """Follows one array. Feed every piece in order; see `scan`."""
+    """The state of the scan of one array. Pass every piece to `scan`, in order."""
 
     def __cinit__(self):
         self.state = FRAMING_START
@@ -32,11 +36,11 @@ cdef class ArrayFramer:
         return self.state != FRAMING_ELEMENT and self.state != FRAMING_STRING and self.state != FRAMING_ESCAPE
 
     def scan(self, bytes data not None) :
-        """Read the next piece; the offset behind the last element that ends in it, or 0 when none does.
+        """Scan the next piece. Return the offset just after the last element that ends in it, or 0 if none does.
 
-        What lies between elements (blanks and commas, at the very beginning the opening bracket) precedes the element
-        that follows it. Nothing is read behind the closing bracket.
-        Raises JsonError when something other than an object stands in the array; its offset is that in the piece.
+        Separators (whitespace, commas and the opening bracket) count as part of the element that follows them. Nothing
+        after the closing bracket is read.
+        Raises JsonError if the array contains anything but objects. The error's offset is relative to this piece.
         """
         cdef const uint8_t* text = <const uint8_t*>data
         cdef Py_ssize_t size = len(data)
@@ -50,7 +54,7 @@ cdef class ArrayFramer:
 
 
 cdef Py_ssize_t scan_piece(ArrayFramer framer, const uint8_t* text, Py_ssize_t size, Py_ssize_t* cut) noexcept nogil:
-    """Offset of a byte that may not stand where it stands, or -1."""
+    """Run the state machine over a piece and set `cut`. Return the offset of an unexpected byte, or -1."""
     cdef FramingState state = framer.state
     cdef Py_ssize_t depth = framer.depth
     cdef Py_ssize_t count = framer.count

@@ -1,9 +1,15 @@
-"""JSON text to builder in one pass, without recursion and objects; and documents back to text.
+"""Parses JSON text into a blittable (binary) document, and writes such documents as JSON.
 
-The idea of the reader: the loop of `parse_value` knows two places, before a value and after one. Strings and white
-space are searched sixteen bytes at a time; a string's bytes are copied while they are searched. What ends the parse
-writes down where and why in `Reader`. The idea of the writer: a string is copied while it is searched for what
-needs an escape, every value is followed by a comma, and the last comma becomes the closing brace.
+The parser makes one pass, without recursion or Python objects. The loop in `parse_value` alternates between two states,
+before a value and after one, and the builder keeps the stack of open containers. Strings and whitespace are scanned
+sixteen bytes at a time, and a string is copied during the scan. Each `read_*` function takes a position and returns the
+position after what it read. On an error it returns NULL, and records the position and reason in `Reader`.
+
+When a whole document is parsed, the `Filter` drops the properties of @metadata that the server owns.
+
+The writer also copies a string while it scans for characters to escape. It puts a comma after every value, and then
+replaces the last comma with the closing bracket. An *overlay* holds the properties that the server adds to @metadata on
+output, such as @id.
 """
 
 from libc.stdint cimport int32_t, int64_t, uint64_t
@@ -62,21 +68,21 @@ cdef struct Reader:
 
 
 cdef const uint8_t* refuse(Reader* reader, const uint8_t* position, const char* expected) noexcept nogil:
-    """Something else stands at position than the grammar has there."""
+    """Record that the grammar expects something else at this position, and return NULL."""
     reader.wrong = position
     reader.expected = expected
     return NULL
 
 
 cdef const uint8_t* reject(Reader* reader, const uint8_t* position, const char* reason) noexcept nogil:
-    """What stands at position is not allowed, whatever was expected."""
+    """Record an error that `reason` describes completely, and return NULL."""
     reader.wrong = position
     reader.reason = reason
     return NULL
 
 
 cdef const uint8_t* give_up(Reader* reader, const uint8_t* position) noexcept nogil:
-    """The builder has failed: a limit, or no memory."""
+    """Record the builder's failure (a limit, or no memory) as the error, and return NULL."""
     return reject(reader, position, reader.builder.failure_text)
 
 
@@ -103,7 +109,7 @@ cdef bint check_utf8(Reader* reader, const uint8_t* text, size_t size) noexcept 
 
 
 cdef const uint8_t* raw_string(Reader* reader, const uint8_t* start, bint* escaped) noexcept nogil:
-    """The closing quote of the string whose inside begins at start, known to be UTF-8, and whether it has escapes."""
+    """Return the closing quote of the string whose content begins at `start`. Check its UTF-8, and set `escaped`."""
     cdef const uint8_t* here = start
     cdef uint32_t high = 0
     cdef uint32_t any_high = 0
@@ -147,7 +153,7 @@ cdef int64_t unescape_unicode(Reader* reader, const uint8_t* here, uint32_t* cod
 
 
 cdef int64_t unescape(Reader* reader, const uint8_t* here, const uint8_t* end, uint8_t* target) noexcept nogil:
-    """Write the inside of a string without its escapes, never more bytes than it has; bytes written, or -1."""
+    """Write a string's content with its escapes decoded, which never lengthens it. Return the size, or -1."""
     cdef uint8_t* out = target
     cdef uint8_t letter
     cdef uint32_t high
@@ -249,7 +255,7 @@ cdef inline const uint8_t* read_string(Reader* reader, const uint8_t* here) noex
 
 cdef const uint8_t* escaped_name(Reader* reader, const uint8_t* start, const uint8_t** name,
                                  size_t* size) noexcept nogil:
-    """A name with escapes, put down behind the end of data, where it waits until it is in the schema."""
+    """Decode a name with escapes into the spare room after the builder's data, from where the schema copies it."""
     cdef Builder* builder = reader.builder
     cdef bint escaped = False
     cdef const uint8_t* close = raw_string(reader, start, &escaped)
@@ -290,7 +296,7 @@ cdef inline bint is_digit(const uint8_t* here, const uint8_t* end) noexcept nogi
 
 
 cdef bint is_great(const uint8_t* number, size_t size) noexcept nogil:
-    """Whether no double can hold a number. Without an exponent, it takes more than 308 digits."""
+    """Return whether a number is too large for a double. Without an exponent, that takes more than 308 digits."""
     cdef int failed = 0
     if size <= 308 and memchr(number, c'e', size) == NULL and memchr(number, c'E', size) == NULL:
         return False
@@ -409,7 +415,7 @@ cdef const uint8_t* read_word(Reader* reader, const uint8_t* here, const char* w
 
 
 cdef const uint8_t* read_rare(Reader* reader, const uint8_t* here) noexcept nogil:
-    """A word, or something that is no value."""
+    """Read true, false or null. Anything else is an error, because no other value can begin here."""
     cdef uint8_t first = peek(here, reader.end)
     if first == c't':
         return read_word(reader, here, "true", 4, BLITTABLE_TRUE)
@@ -554,7 +560,7 @@ cdef const uint8_t* parse_value(Reader* reader, const uint8_t* here, bint is_doc
 # ---- what the reader reports -----------------------------------------------------------------------------------------
 
 cdef const char* describe(uint8_t byte) noexcept nogil:
-    """A byte by its class: error texts carry no document content."""
+    """Return a description of a byte's class, or NULL for punctuation, so that errors do not reveal content."""
     if byte >= 0x80:
         return "a character beyond ASCII"
     if c'0' <= byte <= c'9':
@@ -878,9 +884,10 @@ FLAGS = {"prefix": JSON_PREFIX, "document": JSON_DOCUMENT, "unique_names": JSON_
 
 @cython.final
 cdef class JsonCodec:
-    """A builder and an output that stay: text to blittable and back without making Python objects of what is inside.
+    """Converts between JSON text and blittable bytes, reusing its buffers and creating no objects for the values.
 
-    Not for several threads at once. Raises: JsonError (offset is the byte position), TooLarge, OutOfMemory.
+    It must not be used by several threads at once. Raises: JsonError (offset is the byte position), TooLarge,
+    OutOfMemory.
     """
 
     cdef Builder builder

@@ -1,8 +1,10 @@
-"""Look over JSON text without parsing it: how many values it has, and whether JavaScript would keep its numbers.
+"""Scans JSON text without parsing it, to count its values or to find numbers that JavaScript would change.
 
-JavaScript reads every number as a double and spells it in its own way. What it changes is told here by the text alone,
-so that only such documents take the slower way through a script that keeps them. The text is taken for valid JSON; of
-other text the answer means nothing, and reading stays within it.
+JavaScript reads every number as a double and prints it in its own way. A *fragile* number, such as 1.10 or one with
+more than 15 digits, may come back with another text or value. Only documents with such a number need the slower path
+through a script that preserves them.
+
+The text is assumed to be valid JSON. For other input the result is meaningless, but no read goes out of bounds.
 """
 
 from libc.stddef cimport size_t
@@ -27,7 +29,7 @@ cdef inline bint in_number(uint8_t c) noexcept nogil:
 
 
 cdef size_t string_end(const uint8_t* text, size_t size, size_t position) noexcept nogil:
-    """Behind the closing quote of a string whose content begins at `position`."""
+    """Return the position after the closing quote of the string whose content begins at `position`."""
     cdef const uint8_t* quote
     cdef size_t end
     cdef size_t before
@@ -46,7 +48,7 @@ cdef size_t string_end(const uint8_t* text, size_t size, size_t position) noexce
 
 
 cdef bint is_fragile(const uint8_t* number, size_t size) noexcept nogil:
-    """Of one number: whether it is spelt otherwise than JavaScript spells its double, or might be."""
+    """Return whether JavaScript might print this number differently after reading it as a double."""
     cdef size_t position
     cdef size_t digits = 0
     cdef size_t point = size
@@ -96,7 +98,7 @@ def has_fragile_number(const uint8_t[::1] text not None) -> bool:
 
 
 def count_values(bytes text not None, tuple opaque=()) -> int:
-    """The values in JSON, with containers and all that they hold. That of a property in `opaque` counts as one."""
+    """Count the values in JSON, including containers and their contents. A property named in `opaque` counts as one."""
     cdef const uint8_t* data = text
     cdef size_t size = <size_t>len(text)
     cdef OpaqueNames names

@@ -1,7 +1,7 @@
-"""Turn the JSON that RavenDB also takes into strict JSON, so that no parser has to know it.
+"""Rewrites the non-standard JSON that RavenDB accepts into strict JSON, so that the parsers need not support it.
 
-The bare words NaN, Infinity and -Infinity become strings, and a string in single quotes gets double ones. Nothing else
-is looked at: what was wrong stays wrong.
+The bare words NaN, Infinity and -Infinity become strings, and a string in single quotes gets double quotes. Everything
+else is copied unchanged, so other errors are still there for the parser to report.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -33,7 +33,7 @@ cdef bint lenient_rewrite(const uint8_t* text, size_t size, Output* output) noex
     cdef size_t position = 0
     cdef size_t copied = 0
     cdef size_t word_size
-    cdef bint is_value = False         # and no name, if a word stands here
+    cdef bint is_value = False         # a word at this position would be a value rather than a name
     cdef uint8_t byte
     while position < size:
         byte = text[position]

@@ -1,4 +1,13 @@
-"""The slow half of the schema: a name or shape is new, the schema is cut off, or memory is needed."""
+"""Maintains the schema of the document being built: its property names and the shapes of its objects.
+
+A *shape* is the ordered list of an object's names. Each name and shape is normally stored once, in `data`, and is found
+again through a hash table. schema.pxd has the inline fast paths. This file adds new entries and manages the memory.
+
+The schema is kept from one document to the next, because similar documents need the same one. `used` marks how much of
+it the current document has needed. While the document uses the same entries in the same order, `used` merely advances.
+At the first difference, `cut` discards everything after `used`. The resulting bytes therefore never depend on earlier
+documents.
+"""
 
 import os
 
@@ -49,7 +58,7 @@ cdef bint reserve(Schema* schema, size_t extra) noexcept nogil:
 
 
 cdef bint grow_names(Schema* schema) noexcept nogil:
-    """Twice the names, and an index of four slots a name, so that it stays at most half full until the next growth."""
+    """Double the capacity for names, and rebuild their hash table with four slots for each name."""
     cdef uint32_t wanted = schema.name_capacity * 2 if schema.name_capacity else NAMES_FIRST
     cdef void* grown = realloc(schema.names, wanted * sizeof(SchemaName))
     cdef uint32_t number
@@ -128,7 +137,7 @@ cdef void enter(uint32_t* index, uint32_t mask, uint32_t hash, uint32_t number) 
 
 
 cdef void leave(uint32_t* index, uint32_t mask, uint32_t hash, uint32_t number) noexcept nogil:
-    """Take out the entry that was entered last; so no probe sequence is broken."""
+    """Remove an entry from a hash table. It must be the one added last, so that no probe sequence is broken."""
     cdef uint32_t position = hash & mask
     while index[position] != number + 1:
         position = (position + 1) & mask
@@ -218,7 +227,7 @@ cdef bint is_shape(const Schema* schema, const SchemaShape* shape, const Builder
 
 
 cdef int64_t drop_duplicates(Schema* schema, BuilderSlot* slots, uint32_t count, bint unique) noexcept nogil:
-    """Keep one slot for each name, the last value at the first place; how many are left, or -1 with failure set."""
+    """Keep one slot for each name, with the last value at the first position. Return the count, or -1 on failure."""
     cdef SchemaName* name
     cdef uint32_t i
     cdef uint32_t kept = 0
@@ -266,7 +275,7 @@ cdef bint write_shape(Schema* schema, const BuilderSlot* slots, uint32_t count) 
 
 cdef uint32_t new_shape(Schema* schema, uint32_t hash, BuilderSlot* slots, uint32_t* count,
                         bint unique) noexcept nogil:
-    """A shape that the document does not have yet. One with duplicate names removed is not shared."""
+    """Append a new shape and return its offset, or 0 on failure. A shape that had duplicate names is not reused."""
     cdef uint32_t offset
     cdef SchemaShape* added
     cdef int64_t kept = drop_duplicates(schema, slots, count[0], unique)

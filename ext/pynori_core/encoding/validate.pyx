@@ -1,9 +1,12 @@
-"""The check of bytes that were not built here.
+"""Validates blittable (binary) documents that come from outside, so that readers can then trust their offsets.
 
-The check walks the document once from its root. Every value must lie wholly before its container, so there are no
-cycles; the bytes of all values together may not exceed those there are, so sharing cannot multiply a reader's work.
-Names and shapes are meant to be shared; they are remembered in a bit map and checked once each. Their bytes together
-may not exceed the schema's either, and no two names say the same, so that a shape has each name once.
+The check walks the document once from its root. Every value must be stored entirely before its container, which rules
+out cycles. Each value *spends* its size from a budget equal to the bytes available, so a crafted document cannot
+multiply a reader's work by referring to the same bytes many times.
+
+Property names and *shapes* (an object's list of names) are shared by design. Bitmaps record which have been seen, so
+each is checked once, and they have a budget of their own. No two names may be equal, which ensures that a shape has
+each name only once. A *breach* is a violation of any of these rules.
 """
 
 from libc.stdlib cimport calloc, free, malloc, qsort
@@ -42,7 +45,7 @@ cdef bint breach(Check* check, uint64_t offset, const char* text) noexcept nogil
 
 
 cdef bint see(uint8_t* seen, uint32_t offset) noexcept nogil:
-    """Whether this offset is seen for the first time."""
+    """Set the bit of an offset, and return whether it was clear before."""
     cdef uint8_t bit = <uint8_t>(1 << (offset & 7))
     if seen[offset >> 3] & bit:
         return False
@@ -241,7 +244,7 @@ cdef int compare_names(const void* left, const void* right) noexcept nogil:
 
 
 cdef int check_names(Check* check) noexcept nogil:
-    """No two names say the same: readers tell names apart by where they are."""
+    """Check that no two stored names are equal, since readers distinguish names by their offsets."""
     cdef Name* names = <Name*>malloc(check.names * sizeof(Name))
     cdef const uint8_t* text
     cdef uint32_t found = 0
