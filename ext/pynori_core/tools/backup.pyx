@@ -1,7 +1,11 @@
-"""The rows and records of a database as a backup holds them, and a new database that is made of them.
+"""Reads the contents of a database for a backup, and restores them into a new database.
 
-Rows never change, so those of many snapshots fit together: the bitmaps of the last one say which of them count.
-pynori/backup/FORMAT.md has the bytes. All functions block; those that handle rows do so without the GIL.
+A backup holds *rows* (documents, tombstones and extensions), *bitmaps* that say which etags are live, and *records*,
+the entries of the trees "collections" and "database". Rows never change, so rows from many snapshots can be combined:
+the bitmaps of the last snapshot select those to restore. A restore rebuilds the index of ids and the sets from the
+rows, using the Copier of compact.pyx.
+
+pynori/backup/FORMAT.md describes the bytes. All functions block, and those that handle rows release the GIL.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -38,7 +42,7 @@ cdef int view_enter(DocumentSnapshot snapshot, Snapshot* view) except -1:
 
 
 cdef int view_leave(DocumentSnapshot snapshot, Snapshot* view, int code) except -1:
-    """E_NOT_FOUND is the end of a walk, and no error."""
+    """Leave the snapshot, and raise for an error code. E_NOT_FOUND only marks the end of a scan."""
     try:
         if code != OK and code != E_NOT_FOUND:
             raise snapshot_exception(view, code)
@@ -48,10 +52,10 @@ cdef int view_leave(DocumentSnapshot snapshot, Snapshot* view, int code) except 
 
 
 def backup_rows(DocumentSnapshot snapshot not None, uint64_t after, bytearray buffer not None):
-    """Fill a buffer with live rows behind an etag, all of one bitmap.
+    """Fill a buffer with the live rows after an etag, stopping at the end of the range of one bitmap.
 
-    Returns their size, their count, the last etag and the latest time. Without a row the size is that which the next
-    one needs; 0 at the end.
+    Returns (their size, their count, the last etag, the latest modification time). If the count is 0, the size is what
+    the next row needs, or 0 if there are no more rows.
     """
     cdef uint8_t* target = <uint8_t*><char*>buffer
     cdef uint64_t room = <uint64_t>len(buffer)
@@ -106,7 +110,7 @@ def backup_standing(DocumentSnapshot snapshot not None, uint64_t etag):
 
 
 def backup_bitmap(DocumentSnapshot snapshot not None, uint64_t number):
-    """Number and bytes of the first bitmap of live rows from a number on that is not empty; None at the end."""
+    """Return (number, bytes) of the first non-empty bitmap of live rows at or after `number`, or None."""
     cdef uint64_t words[BLOCK_WORDS]
     cdef uint64_t etag = 0, group
     cdef Snapshot view
@@ -160,7 +164,9 @@ cdef int restore_begin(DocumentStore store, Copier* copier) except -1:
 
 
 cdef int restore_end(DocumentStore store, Copier* copier, int code, bint waits) except -1:
-    """Without waiting, the next transaction is built while this one is written. If that fails, all later ones do."""
+    """Commit the transaction, or abort it and raise if `code` is an error.
+
+    Unless it `waits`, the next transaction is built while this one is written. If that fails, all later ones do."""
     with nogil:
         code = env_seal(&copier.txn, NULL, NULL) if code == OK else contradiction(copier, code)
         if code != OK:
@@ -176,7 +182,7 @@ cdef int restore_end(DocumentStore store, Copier* copier, int code, bint waits) 
 
 
 cdef int restore_row(Copier* copier, const Item* item) noexcept nogil:
-    """The row gets its change vector in full, for the new database has another id."""
+    """Append a row and index it. Its change vector is stored explicitly, because the new database has another id."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef uint8_t key[ITEM_KEY_SIZE_MAX]
     cdef ItemHeader header = item.header[0]
@@ -274,7 +280,7 @@ def restore_records(DocumentStore store not None, bint of_collections, list reco
 
 
 def restore_state(DocumentStore store not None, bytes change_vector not None, uint64_t rows):
-    """End a restore of so many rows. The store keeps its own id, and has seen all that its source had."""
+    """Finish a restore, checking that `rows` is the recorded count. The store keeps its id and adopts the vector."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef DatabaseState state
     cdef Copier copier

@@ -1,7 +1,7 @@
-"""Check of one environment: headers, journals, pages, free space, and with `check_trees` everything that trees promise.
+"""Checks the files of one storage environment: headers, journals, pages, free space and, by check_trees.pyx, trees.
 
-Opens for reading only: what the journals hold is replayed in memory, nothing is written. Each finding names the
-invariant of FORMAT.md that is broken and where.
+The environment is opened read-only. Journals are replayed in memory, and nothing is written. The result is a list of
+*findings*. Each is a line of text that names the violated invariant of FORMAT.md, such as I4 or T9, and its location.
 """
 
 import importlib
@@ -80,7 +80,7 @@ cdef list check_seals(Environment owner):
 
 cdef int check_free_space(Transaction owner, bytearray owned, uint64_t file_pages, list findings,
                           bint trees_whole) except -1:
-    """T9 and I2: a page is used exactly when somebody has it."""
+    """Check T9 and I2: the bitmaps mark a page as used exactly if a tree or a fixed structure owns it."""
     cdef const uint8_t* bitmap
     cdef uint64_t index, page, end
     cdef bint used

@@ -1,7 +1,8 @@
-"""Check of what the tables of a database promise: D1 to D10 of pynori/documents/TABLES.md, over one snapshot.
+"""Checks the tables of a document database against the invariants D1 to D10 of pynori/documents/TABLES.md.
 
-Every index entry is followed to its row, every body is validated, and everything is counted anew. A finding names the
-invariant and the etag; the walk goes on after it. It ends after FINDINGS_MAX findings.
+The check reads one snapshot. It follows every index entry to its row, validates every body, and recomputes all counts
+to compare them with the stored ones, which the code calls `told`. Each problem becomes a *finding*, a line of text that
+names the invariant and the etag. The check continues after a finding, until there are FINDINGS_MAX of them.
 """
 
 from libc.stddef cimport size_t
@@ -43,7 +44,7 @@ cdef class DocumentChecker:
         return 0
 
     cdef int entries(self) except -1:
-        """D1 to D3 from the index's side."""
+        """Check D1 to D3 for every entry of the index of ids."""
         cdef Cursor cursor
         cdef Value value
         cdef IndexEntry entry
@@ -105,7 +106,7 @@ cdef class DocumentChecker:
         return 0
 
     cdef int extension(self, const uint8_t* key, size_t key_size, const Cover* cover, const Item* item) except -1:
-        """D9 and D10 of one row."""
+        """Check D9 and D10 for one extension: its deletion flags, and for a revision its name and second key."""
         cdef uint8_t second[VECTOR_KEY_SIZE]
         cdef uint8_t name[REVISION_NAME_SIZE]
         cdef IndexEntry entry
@@ -139,7 +140,7 @@ cdef class DocumentChecker:
         return 0
 
     cdef int conflict(self, const uint8_t* key, size_t key_size, uint64_t newest) except -1:
-        """D7 of one id."""
+        """Check D7 for one id: its listed versions exist, and all their change vectors conflict with each other."""
         cdef uint64_t etags[CONFLICT_VERSIONS_MAX]
         cdef VectorEntry entries[VECTOR_ENTRIES_MAX]
         cdef VectorEntry others[VECTOR_ENTRIES_MAX]
@@ -226,7 +227,7 @@ cdef class DocumentChecker:
         return 0
 
     cdef int total(self, uint32_t collection, uint8_t kind, uint64_t told) except -1:
-        """Rows that were met, the count that is told, and the members of their home are equally many."""
+        """Check that the rows found, the stored count and the size of the set agree for one collection and kind."""
         counted = self.counts.pop((collection, kind), 0)
         members = set_count(&self.tables.items, tables_set(collection, kind))
         if counted != told or counted != members:
@@ -234,7 +235,7 @@ cdef class DocumentChecker:
         return 0
 
     cdef int others(self) except -1:
-        """D7 and D8: what is there of conflicts and of other instances."""
+        """Check D7 and D8: the counts of conflicts, and the change vector of what other instances have sent."""
         cdef VectorEntry known[VECTOR_ENTRIES_MAX]
         cdef Cursor cursor
         cdef uint64_t lists = 0
@@ -273,7 +274,7 @@ cdef class DocumentChecker:
         return self.ended(code)
 
     cdef int departures(self) except -1:
-        """D6, and that each departure is noted both ways."""
+        """Check D6, and that each departure (documents/departures.pyx) can be found both by etag and by id."""
         cdef uint8_t key[ID_KEY_SIZE_MAX]
         cdef Departure departure
         cdef IndexEntry entry

@@ -1,7 +1,11 @@
-"""Check of what an index promises: X1 to X16 of pynori/indexes/FORMAT.md, over one snapshot; and its terms as lines.
+"""Checks an index against the invariants X1 to X16 of pynori/indexes/FORMAT.md, and lists a field's terms.
 
-Postings and records are compared by sums of hashes over all (field, term, entry): memory stays small, and only a field
-whose sums differ is searched for what is wrong. A finding names the invariant and the place; the walk goes on after it.
+An index stores each (field, term, entry) twice: in the entry's *record*, and in the term's *blocks* of entry ids. The
+check sums a hash of each triple on both sides and compares the sums, which needs little memory. Only a field whose sums
+differ is searched for the exact mismatch. The *rows*, groups and partial results of a map-reduce index are checked
+last.
+
+Each problem becomes a *finding*, a line of text that names the invariant and the location, and the check continues.
 """
 
 from libc.stddef cimport size_t
@@ -62,7 +66,7 @@ cdef class IndexChecker:
         trees_release(&self.trees)
 
     cdef bint finding(self, str text) except -1:
-        """Whether there is room for more."""
+        """Record a finding, and return whether there is room for more."""
         self.findings.append(text)
         return len(self.findings) < FINDINGS_MAX
 
@@ -156,7 +160,7 @@ cdef class IndexChecker:
         return 0
 
     cdef int column(self, uint64_t id, const FieldView* field) except -1:
-        """X14: what the column says of an entry."""
+        """Check X14: the field's column holds the prefix of the entry's lowest term."""
         cdef const uint8_t* here = field.terms
         cdef const uint8_t* term = NULL
         cdef uint8_t flags = self.trees.fields.records[field.number].flags
@@ -298,7 +302,7 @@ cdef class IndexChecker:
         return 0
 
     cdef int compare(self) except -1:
-        """X7 to X9: what records and blocks say together."""
+        """Check X7 to X9 by comparing the sums from the records with those from the blocks and the stored counts."""
         cdef uint32_t field
         for field in range(self.trees.state.fields + 1):
             blocks = self.in_blocks.get(field, [0, 0, 0, 0])
@@ -368,7 +372,7 @@ cdef class IndexChecker:
         return place < block.count and ids[place] == id
 
     cdef int rows(self) except -1:
-        """X10 to X13 and X16, when there are rows at all."""
+        """Check X10 to X13 and X16, if this is a map-reduce index."""
         cdef Tree trees[4]
         cdef Tree counted
         cdef bint only_counts = tree_open(self.txn, b"reduce_counted", 14, &counted) == OK
@@ -443,7 +447,7 @@ cdef class IndexChecker:
         return counts
 
     cdef int groups(self, Tree* groups, Tree* rows, dict counts) except -1:
-        """Both trees are in the order of groups: one walk over each. counts: stand for the rows, unless None."""
+        """Check each group's key and row count, walking both trees in step. `counts` replaces the rows unless None."""
         cdef Cursor cursor, row
         cdef Value value
         cdef const GroupRecord* record

@@ -1,7 +1,12 @@
-"""Check of what trees, catalog and tables promise: every invariant T1 to T16 of FORMAT.md, over one snapshot.
+"""Checks the catalog, trees and tables of one snapshot against the invariants T1 to T16 of FORMAT.md.
 
-The walk goes through every page of every tree once. A finding names the invariant, the tree and the page; the walk goes
-on after it wherever it can. It ends after FINDINGS_MAX findings, for what is that broken needs no longer list.
+The check visits every page of every tree once, and records in `owned` which pages it reached, so that check.pyx can
+compare them with the free space. A *run* is a sequence of pages that holds one large value. A table's *sets* are
+bitmaps of row ids, one for each *group* of 512 ids. SET_ALL has two bitmaps per group: the live rows and the stored
+rows.
+
+Each problem becomes a *finding*, a line of text that names the invariant, the tree and the page. The check continues
+wherever it can, and stops after FINDINGS_MAX findings, since a longer list would not help.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -74,7 +79,7 @@ cdef class TreeChecker:
         return data
 
     cdef bint own(self, uint64_t page, uint64_t pages) except -1:
-        """Note the owner of pages; False, after a finding, when they have one already or lie outside the file."""
+        """Mark pages as owned. Report a finding and return False if they are already owned or outside the file."""
         cdef uint64_t index
         if page == 0 or page + pages > <uint64_t>len(self.owned) or page + pages < page:
             self.report_page("T10", page, f"{pages} pages from here are outside the file of {len(self.owned)} pages")
@@ -142,7 +147,7 @@ cdef class TreeChecker:
     # Trees
 
     cdef bint tree_walk(self, const TreeHeader* header) except -1:
-        """Walk one tree; whether its entries can be trusted."""
+        """Check one tree. Return True if it had no findings, so that its entries can be trusted."""
         cdef Counts counts = Counts()
         cdef int before = len(self.findings)
         if not 1 <= header.depth <= TREE_DEPTH_MAX:
@@ -293,7 +298,7 @@ cdef class TreeChecker:
         return code == OK
 
     cdef bytes row_group(self, Cursor* rows, int* code, uint64_t group):
-        """The bitmap of the stored rows of a group; the cursor stands at its first row and ends behind its last."""
+        """Return the bitmap of a group's stored rows, moving the cursor from the group's first row to past its last."""
         cdef bytearray bitmap = bytearray(BITMAP_SIZE)
         cdef uint64_t row_id
         while code[0] == OK:

@@ -1,4 +1,13 @@
-"""Copy a snapshot of a database into new files, catch up with what was written since, exchange two directories."""
+"""Compacts a database by copying it into new, densely packed files while the old ones remain in use.
+
+`copy` writes one snapshot: the live rows in etag order, then the index, sets and records in key order. `catch_up` adds
+what was written since. That works because every change leaves a live row with a higher etag, provided that the caller
+purges no such tombstones meanwhile. Erased extensions leave no row, and are found by comparing the bitmaps of live
+rows. A last `catch_up` after writes have stopped makes both databases equal.
+
+`finish` closes the new files, and `exchange` swaps the two directories atomically, so a crash leaves either the old or
+the new files under the name. The *source* is the old database and the *target* is the new one.
+"""
 
 import os
 
@@ -92,7 +101,7 @@ cdef int copier_wrote(Copier* copier, uint64_t size_bytes) noexcept nogil:
 
 
 cdef int contradiction(Copier* copier, int code) noexcept nogil:
-    """What a table answers to its caller is a contradiction here; so is what a cursor does not find."""
+    """Convert E_NOT_FOUND and E_INVALID to E_CORRUPT: during a copy, they mean that the tables are inconsistent."""
     if code == E_NOT_FOUND or code == E_INVALID:
         error_set(&copier.txn.error, E_CORRUPT, b"tables of the database contradict each other")
         return E_CORRUPT
@@ -102,7 +111,7 @@ cdef int contradiction(Copier* copier, int code) noexcept nogil:
 # ---- the copy of one snapshot
 
 cdef int copy_rows(Copier* copier) noexcept nogil:
-    """Live rows, in etag order. Their sets come later, as they are."""
+    """Copy the live rows in etag order. Their sets are copied separately, later."""
     cdef uint8_t key[8]
     cdef RowScan scan
     cdef int code = scan_start(&scan, &copier.source.tables.items, SET_ALL, 0, False)
@@ -141,7 +150,7 @@ cdef int copy_index_entry(Copier* copier, Cursor* cursor, Value* value) noexcept
 
 
 cdef int copy_set_entry(Copier* copier, Cursor* cursor, Value* value) noexcept nogil:
-    """The members among a bitmap's rows; in the set of all rows only live rows are stored from now on."""
+    """Copy one bitmap of a set, with its current members only. In SET_ALL, the stored rows become the live ones."""
     cdef uint64_t both[2 * BITMAP_WORDS]
     cdef uint64_t any = 0
     cdef int word, code
@@ -188,7 +197,7 @@ cdef int copy_database_entry(Copier* copier, Cursor* cursor, Value* value) noexc
 
 
 cdef int copy_records(Copier* copier) noexcept nogil:
-    """Names and counts of collections, the state of the database, and departures, of which the old ones go first."""
+    """Copy the trees "collections" and "database". The target's departures are purged first, as they may be stale."""
     cdef uint32_t gone = COPY_STEP_ENTRIES
     cdef int code = OK
     while code == OK and gone == COPY_STEP_ENTRIES:
@@ -212,7 +221,9 @@ cdef int copy_all(Copier* copier) noexcept nogil:
 # ---- what was written since
 
 cdef int follow_versions(Copier* copier, const uint8_t* key, size_t key_size) noexcept nogil:
-    """Of the versions that the target has under a key, those leave it that are no more; the list is copied again."""
+    """Remove the target's conflict versions of a key that are no longer live in the source, and its list of them.
+
+    The list is copied again later, with the records."""
     cdef uint64_t etags[CONFLICT_VERSIONS_MAX]
     cdef Value row
     cdef int count = 0
@@ -235,7 +246,7 @@ cdef int follow_versions(Copier* copier, const uint8_t* key, size_t key_size) no
 
 
 cdef int follow_retire(Copier* copier, const uint8_t* key, size_t key_size, const IndexEntry* entry) noexcept nogil:
-    """The row that the target has under a key leaves it."""
+    """Remove the row that the target has under a key, because a newer one replaces it."""
     cdef const Cover* cover = <const Cover*>entry.cover
     cdef int code
     if cover.kind == ITEM_CONFLICT:
@@ -300,7 +311,7 @@ cdef int join_sets(Copier* copier, const Item* item) noexcept nogil:
 
 
 cdef int follow_erased(Copier* copier) noexcept nogil:
-    """An erased extension leaves no row behind. The bitmaps tell which rows the target has and the source has not."""
+    """Remove erased extensions from the target. They leave no tombstone, so the bitmaps of live rows are compared."""
     cdef uint64_t here[BITMAP_WORDS]
     cdef uint64_t there[BITMAP_WORDS]
     cdef uint64_t etag = 0
@@ -394,7 +405,7 @@ cdef int copier_run(Copier* copier, bint first, uint64_t* last_etag) noexcept no
 @cython.final
 @cython.no_gc_clear  # __dealloc__ needs the store, also in a reference cycle
 cdef class Compaction:
-    """New files for a database, in the making. Everything but `cancel` blocks, without the GIL, on one thread."""
+    """One compaction in progress. All methods but `cancel` block without the GIL, and belong to one thread."""
 
     def __cinit__(self, DocumentStore store not None, str directory not None, str tag not None, *,
                   str allow_unsafe_filesystem=None):
@@ -433,11 +444,11 @@ cdef class Compaction:
         self.close()
 
     def copy(self):
-        """Bring over everything that one snapshot of now holds. Once, and first."""
+        """Copy a current snapshot of the database. Call this once, before `catch_up`."""
         self.run(True)
 
     def catch_up(self):
-        """Bring over what was written since; how many rows that were."""
+        """Copy what was written since the last call, and return the number of rows."""
         cdef uint64_t before = self.rows
         self.run(False)
         return self.rows - before
@@ -494,7 +505,7 @@ cdef class Compaction:
             raise_error(&error)
 
     def close(self):
-        """Let go of the database, and of new files that were not finished. Twice is allowed."""
+        """Release the database, and close the new files if `finish` has not. Closing twice is harmless."""
         cdef ErrorDetail error
         error_clear(&error)
         if self.target != NULL:
@@ -507,7 +518,7 @@ cdef class Compaction:
 
 
 def exchange(str first not None, str second not None):
-    """Two directories change their names in one step, durably. Raises: OSError."""
+    """Swap the names of two directories atomically and durably. Raises: OSError."""
     cdef bytes first_path = os.fsencode(first)
     cdef bytes second_path = os.fsencode(second)
     cdef const char* first_text = first_path

@@ -1,7 +1,11 @@
-"""Hashes of what the instances of a database must have in common: live rows that travel, without deletions.
+"""Computes hashes of a database's replicated rows, so that its instances can be compared.
 
-A row has a hash of its key, whose highest bits are its range, and a hash of its key, change vector and body. Etags,
-times, flags, content versions and the lists of extensions are left out. All functions block.
+Only live rows that are replicated count, and deletions do not. Each row has two hashes. The hash of its key assigns it
+to one of DIGEST_RANGES *ranges*. The hash of its content covers its key, change vector and body. `digest_rows` either
+sums the content hashes of each range, or lists the individual rows of selected ranges.
+
+Etags, times, flags, content versions and the lists of extensions in a document's metadata are left out of the hashes.
+All functions block.
 """
 
 from libc.stdint cimport uint8_t, uint64_t
@@ -44,7 +48,7 @@ cdef inline uint64_t digest_key(const Item* item) noexcept nogil:
 
 
 cdef int digest_unlist(Item* item, Builder* builder) noexcept nogil:
-    """Let a document's body be the one without lists, which lies in the builder."""
+    """Point a document's body at a copy in the builder, from whose metadata the lists of extensions are removed."""
     if item.body_size == 0 or kind_extends(item.header.kind):
         return OK
     cdef int code = document_relist(builder, item.body, item.body_size, NULL)
@@ -54,7 +58,7 @@ cdef int digest_unlist(Item* item, Builder* builder) noexcept nogil:
 
 
 cdef uint64_t digest_content(const DocumentTables* tables, const Item* item, uint64_t key) noexcept nogil:
-    """The key of a revision holds its time and change vector, and says all about it."""
+    """Return the content hash. For a revision that is the hash of its key, which covers its time and change vector."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef int index
     if item.header.kind == ITEM_REVISION:
@@ -66,7 +70,7 @@ cdef uint64_t digest_content(const DocumentTables* tables, const Item* item, uin
 
 cdef int digest_step(Snapshot* view, uint64_t* after, uint8_t* sums, const uint8_t* wanted, Builder* builder,
                      Output* entries) noexcept nogil:
-    """E_NOT_FOUND: there are no more rows."""
+    """Hash a bounded number of rows, and advance `after`. Return E_NOT_FOUND when there are no more rows."""
     cdef uint64_t rows = 0, size = 0, place
     cdef DigestEntry entry
     cdef RowScan scan
@@ -133,7 +137,7 @@ def digest_rows(DocumentSnapshot snapshot not None, uint64_t after, bytearray su
 
 
 cdef int digest_find(Snapshot* view, uint64_t etag, RowScan* scan, Item* item) noexcept nogil:
-    """E_NOT_FOUND: the row is not alive."""
+    """Read the live row with this etag. Return E_NOT_FOUND if it is not alive."""
     cdef int code = scan_start(scan, &view.tables.items, SET_ALL, etag, False) or scan_next(scan)
     if code == OK and scan.row_id != etag:
         return E_NOT_FOUND
@@ -162,7 +166,7 @@ def digest_row(DocumentSnapshot snapshot not None, uint64_t etag):
 
 
 def content_change_vector(DocumentSnapshot snapshot not None, uint64_t etag):
-    """The change vector of a live document's content version; "": the row is its own."""
+    """Return the change vector that a live document's content was written with, or "" if that is the row's own."""
     cdef char text[VECTOR_TEXT_MAX]
     cdef size_t size = 0
     cdef Snapshot view

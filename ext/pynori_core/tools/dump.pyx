@@ -1,7 +1,8 @@
-"""What `pynori inspect` prints: headers, journals, pages, trees and documents, decoded as far as possible.
+"""Produces the output of `pynori inspect`: headers, journals, pages, trees and documents as lines of text.
 
-Headers and journals are read as bytes, so that a damaged environment can be looked at, and one that is open. Pages,
-trees and documents come from a transaction over the environment opened for reading only. Nothing is ever written.
+Headers and journals are read as raw bytes, so they can be inspected even if the environment is damaged or open. Pages,
+trees and documents are read through a transaction on the environment, opened read-only. Nothing is ever written. In
+this file, *whole* means intact, with a valid checksum.
 """
 
 import os
@@ -141,7 +142,7 @@ def payload_whole(DiskHandle disk not None, str name not None, uint64_t offset, 
 # Pages.
 
 def dump_page(directory, uint64_t number, key=None):
-    """Lines about one page as of the last transaction; if it does not verify, as it lies in the data file."""
+    """Yield lines about a page as of the last transaction. If it is corrupt, show the data file's raw page instead."""
     cdef bytes content
     try:
         with Environment.open(directory, read_only=True, key=key) as env, env.read() as txn:
@@ -244,7 +245,7 @@ def dump_document(directory, str id not None, key=None):
 
 
 def document_lines(Transaction owner not None, bytes id not None):
-    """Of each version, when it is in conflict; then one for each of its extensions."""
+    """Return lines about a document's row, or each version if it is in conflict, and one line for each extension."""
     cdef DocumentTables tables
     cdef IndexEntry entry
     cdef uint64_t etags[CONFLICT_VERSIONS_MAX]

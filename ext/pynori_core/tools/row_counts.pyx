@@ -1,9 +1,9 @@
-"""Counts the live rows of each collection and kind, and their bytes, without reading most of them again.
+"""Counts the live rows and their bytes for each collection and kind, reusing most of a previous count.
 
-A row never changes, and a new one gets an etag above all others. So once all etags of a group of rows are given, the
-group can only lose rows, and it is unchanged as long as it has the same number of live ones. A count keeps the *shares*
-that each such group has in the totals. The next count reads the bitmaps of live rows, and only the rows of the groups
-that have changed.
+A *group* is a range of SET_GROUP_ROWS consecutive etags. Rows never change, and a new row gets an etag above all
+others. So once all etags of a group are assigned, the group can only lose rows, and it is unchanged as long as its
+number of live rows is the same. A count remembers each such group's *shares*, its contributions to the totals. The next
+count reads the bitmaps of live rows, and reads rows only in the groups that have changed.
 """
 
 cimport cython

@@ -1,16 +1,18 @@
-"""Brings the documents out of an environment that is broken, from the pages that are intact.
+"""Recovers documents from a damaged environment, using whichever pages are intact.
 
-Rows are never changed in place, so a row in an intact page is what was once written, and of all rows with one id the
-one with the highest etag counts. Whether that one is the newest that there ever was is told by the id index (which
-etag an id leads to) and by the set of live rows, as far as pages of them are left:
+`survey` visits every intact page (salvage_pages.pyx) and notes its rows. Rows are never changed in place, so each is a
+version that was really written, and the one with the highest etag is taken for each id. A newer version may have been
+lost, however. The surviving pages of the index of ids and of the set of live rows give each document a *judgement*:
 
-conflict   one of several versions that nobody has resolved; the newest counts as the document, others as outdated
-current    nothing that is left speaks against it, and the set or the index speaks for it
-possible   neither is left for this id: it may have been changed or deleted later
-outdated   a newer version existed and is lost, or the document was deleted
+- "current": the set or the index confirms this version, and nothing contradicts it.
 
-Values of other trees (the cluster's state) are changed in place; of each key the one in the page that was changed last
-is taken.
+- "possible": neither survives for this id, so the document may have been changed or deleted later.
+
+- "outdated": a newer version existed and is lost, or the document was deleted.
+
+- "conflict": one of several unresolved versions. The newest counts as the document, and the others as outdated.
+
+Values of other trees (the cluster's state) are changed in place, so each is taken from the most recently written page.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -42,7 +44,7 @@ LOST_LINES_MAX = 100_000           # of one kind in the list of losses
 
 
 cdef class Salvage:
-    """One salvage; `survey` first. Memory: about 300 bytes for each id, and the images of pages in the journals."""
+    """One recovery. Call `survey` first. It needs about 300 bytes per id, plus the page images from the journals."""
     cdef readonly Wreck wreck
     cdef Txn* decoding                 # takes the errors of item_decode; nothing else of it is used
     cdef Txn memory
@@ -130,7 +132,7 @@ cdef class Salvage:
         return self.bitmaps[number]
 
     cdef bint is_used(self, uint64_t page) except -1:
-        """Known to be in use, or to have been when the bitmap was written."""
+        """Return whether the page's bitmap survives and marks it as in use."""
         cdef bytearray bitmap
         found = self.bitmap_of(page)
         if found is None:
@@ -139,7 +141,7 @@ cdef class Salvage:
         return bitmap_test(<const uint8_t*><const char*>bitmap, <uint32_t>(page % BITMAP_PAGES))
 
     cdef bint is_free(self, uint64_t page, uint64_t txn_id) except -1:
-        """Known to have been free after that transaction."""
+        """Return whether a bitmap written in or after transaction `txn_id` marks the page as free."""
         found = self.bitmap_of(page)
         return found is not None and txn_id <= found[0] and not self.is_used(page)
 
@@ -263,7 +265,7 @@ cdef class Salvage:
         return run
 
     cdef object row_item(self, bytearray content, uint32_t position, Item* item):
-        """The row of an entry taken apart and validated, or None; returns what must stay alive."""
+        """Decode and validate an entry's row into `item`. Return the buffer that must be kept alive, or None."""
         cdef Value value
         error_clear(&self.decoding.error)
         kept = self.entry_value(content, position, &value)
@@ -294,9 +296,9 @@ cdef class Salvage:
         return "current" if told == etag else "possible"
 
     def documents(self, outdated=False):
-        """(etag, id, JSON, judgement) of every document that is brought out, in the order of their etags.
+        """Yield (etag, id, JSON, judgement) for each recovered document, in etag order.
 
-        outdated: the other ones, of which a version is left that is not the newest.
+        outdated: yield the versions that are known not to be the newest instead.
         """
         cdef Item item
         cdef bytearray content = None

@@ -1,9 +1,11 @@
-"""What is left of an environment, page by page, whatever else is broken: no header, tree or chain is trusted.
+"""Finds the intact pages of a damaged environment, without trusting any header, tree or chain of journal records.
 
-A page is intact when it carries its own number and the hash of its bytes under the environment's id. That id stands in
-both file headers and in every journal record; of all that are found, the one counts under which most pages are intact.
-Records that are whole give further images: a whole image is good by itself, a difference only when no transaction
-between it and its base is missing. Of a page that is there twice the image of the later transaction counts.
+A page is intact if it carries its own number and a valid hash, which depends on the environment's id. That id is in
+both file headers and in every journal record. If they disagree, the id under which most pages are intact is used.
+
+Undamaged journal records supply more *images* of pages. A full image is usable by itself. A difference is usable only
+if no transaction is missing between it and its base. If a page is in both the data file and the journals, the image of
+the later transaction wins. A *run* is a sequence of pages that holds one large value, and is handled as one image.
 """
 
 import os
@@ -28,13 +30,13 @@ ID_PAGES_MAX = 4096                # pages that each is tried on
 
 
 cdef class JournalRecord:
-    """Where a whole record lies."""
+    """The location of a journal record whose header is valid."""
     def __repr__(self):
         return f"transaction {self.txn_id} in {self.name} at offset {self.offset}"
 
 
 cdef class Wreck:
-    """An environment that nobody has open, opened for salvage; `close` it. Nothing is written."""
+    """A damaged environment, opened read-only for salvage. Nobody else may have it open. The caller must `close` it."""
 
     def __init__(self, directory, key=None):
         self.disk = directory if isinstance(directory, DiskHandle) else DiskHandle(os.fspath(directory))
@@ -287,7 +289,7 @@ cdef class Wreck:
         return 0
 
     cdef int forget(self, uint64_t page) except -1:
-        """The page gets other bytes: a run that it was part of is no more."""
+        """Discard the image of a page that is being overwritten, and of the whole run if the page is part of one."""
         cdef uint64_t i
         first = self.inner.get(page)
         old = self.images.pop(page if first is None else first, None)
@@ -329,8 +331,10 @@ cdef class Wreck:
         return stored if stored[0] > logged[0] else logged
 
     def pages(self):
-        """(page, transaction, bytes) of every page that is intact; the others are afterwards in `lost_pages`, and in
-        `blank_pages` when they are all zeros: nothing in the page itself tells whether something was there."""
+        """Yield (page, transaction, bytes) for every intact page, and list the others in `lost_pages`.
+
+        Pages of only zeros go into `blank_pages` instead, since they may never have been written.
+        """
         cdef uint64_t page = 1
         cdef uint64_t end = max(<uint64_t>self.pager.file_pages, max(self.images, default=0) + 1)
         cdef uint64_t count, i

@@ -1,11 +1,15 @@
-"""The scrubber: reads pages of an open environment past the cache, some at a time, and says which are damaged.
+"""The scrubber: reads the pages of an open environment from disk, bypassing the cache, and reports damaged ones.
 
-A page is verified when it is first touched; what rots afterwards, or is never touched, is found here, while the journal
-or a backup may still have it. One step is one snapshot. As long as it is open no checkpoint of a later state
-writes, and pages that one of an earlier state is writing still have their versions in memory: so a page that is in use
-and has no version must be whole in the file. A page that has one is passed over; its next image is on its way.
+Normally a page is verified only when it is first used. The scrubber finds later damage, and damage to pages that are
+never read, while a journal or backup may still have their contents.
 
-After a damaged first page of a run nothing tells how long the run was: pages that fail in a row are one finding.
+It works in *steps*, each under one snapshot. A page's *version* is a newer image of it in memory, which has yet to
+reach the file. While the snapshot is open, no checkpoint of a later state writes, and the pages that an earlier
+checkpoint is writing still have versions. So a used page without a version must be intact in the file. Pages with one
+are skipped.
+
+A *run* is a sequence of pages that holds one large value. If its first page is damaged, its length is unknown, so
+consecutive failing pages are reported as one finding.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -44,11 +48,10 @@ cdef bint has_version(Step* step, uint64_t page) noexcept nogil:
 
 
 cdef uint64_t run_around(Step* step, uint64_t page) noexcept nogil:
-    """The page behind the run that the page is an inner one of; 0 when it is none.
+    """If a page is inside a run, return the first page after that run. Otherwise return 0.
 
-    Asked for a page whose predecessor was not read: the first of a step, whose place may have become the inside of a
-    run since the last one, and the first behind pages that have versions, which may be the front of a run that is being
-    freed or has just been written.
+    This is needed when the preceding page was not read. The first page of a step may have become part of a run since
+    the last step. A page that follows pages with versions may continue a run that is being freed or was just written.
     """
     cdef ErrorDetail ignored
     cdef uint64_t back
@@ -74,9 +77,9 @@ cdef void found(Step* step, uint64_t page, const ErrorDetail* error) noexcept no
 
 
 cdef int scrub_page(Step* step, uint64_t page, bint* is_sure, uint64_t* next) noexcept nogil:
-    """One page or run that is in use; a code that is neither OK nor damage ends the step.
+    """Verify one used page or run, and set `next`. Damage becomes a finding, and any other error ends the step.
 
-    is_sure: whether a page or run is known to begin here; then, whether one is known to begin at `next`.
+    is_sure: on entry, whether a page or run is known to begin here. On return, the same for `next`.
     """
     cdef bint was_sure = is_sure[0]
     cdef ErrorDetail error

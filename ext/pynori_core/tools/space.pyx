@@ -1,8 +1,8 @@
-"""What the bytes of a data file are used for: each tree, the engine's own pages, free space; by collection on request.
+"""Reports what the bytes of a data file are used for: each tree, the engine's own structures, and free space.
 
-Trees, own pages and free space add up to the data file. Pages in use that no tree has are headers, catalog and
-bitmaps. Bytes by collection are those of live rows, counted by a walk over all of them; what is left of the rows' tree
-is dead rows, room in leaves, and slots.
+These three add up to the size of the file. The engine's structures are the used pages outside any tree: headers,
+catalog and bitmaps. On request, the live rows are also counted by collection, which reads all of them. The rest of the
+tree of rows is dead rows, unused room in leaves, and slots.
 """
 
 from libc.stdint cimport uint16_t
@@ -20,7 +20,7 @@ cdef enum:
 
 
 def space(DocumentStore store not None, bint collections=False):
-    """A dict, `Space` in __init__.pyi. With `collections` every row is looked at."""
+    """Return the dict that __init__.pyi describes as `Space`. With `collections`, every row is read."""
     cdef Snapshot snapshot
     cdef EnvStatistics statistics
     cdef int code
