@@ -1,8 +1,13 @@
-"""Walk over UTF-8 with one table for ASCII and one for the rest, find where a token ends, write it down in lower case.
+"""Splits UTF-8 text into tokens for full-text search, without the GIL.
 
-Bytes are decoded where they are read; what is no UTF-8 counts as a separator of one byte, so that nothing is ever read
-behind the end. The standard tokenizer looks ahead over joined words, TOKEN_CHARACTERS_MAX characters at most, and
-remembers the longest end that some rule allows.
+An *analyzer* is an integer that combines one of three tokenizers (standard, letters, whitespace) with flags: lower-case
+the tokens, *clean* them (remove a possessive 's and the dots of an acronym), and drop stop words. `analyze_next`
+returns one token at a time. over one byte at a time, so nothing is read past the end.
+
+The standard tokenizer keeps some words together that are linked by a *joiner*, such as `o'neil`, `U.S.A.`, `AT&T`,
+e-mail addresses, host names and `3.14`. Each such form is a *rule*. `standard_end` starts with the rules that the first
+word allows, and eliminates rules as it reads more words, for at most TOKEN_CHARACTERS_MAX characters. The token ends at
+the last point where some rule was satisfied.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
@@ -89,7 +94,7 @@ cdef struct Word:                      # letters and digits without anything bet
 
 
 cdef inline uint32_t decode(const uint8_t* text, size_t size, size_t here, size_t* width) noexcept nogil:
-    """The character at `here`, which lies before the end, and its bytes. NO_CHARACTER, 1 byte: not UTF-8."""
+    """Return the character at `here`, which must be in bounds, and set `width`. Invalid UTF-8 is NO_CHARACTER."""
     cdef uint32_t first = text[here], code
     cdef size_t wide, index
     width[0] = 1
@@ -155,7 +160,7 @@ cdef inline uint32_t joiner_at(const AnalyzeCursor* cursor, size_t here, size_t*
 
 
 cdef inline Place run_of(const AnalyzeCursor* cursor, Place place, uint32_t tokenizer, size_t most) noexcept nogil:
-    """The end of the run of characters that this tokenizer keeps, after at most so many."""
+    """Return the end of a token of the letters or whitespace tokenizer, which has at most `most` characters."""
     cdef size_t width, start = place.character
     cdef uint32_t kind
     while place.character - start < most:
@@ -193,7 +198,7 @@ cdef inline Word word_at(const AnalyzeCursor* cursor, Place place) noexcept nogi
 
 
 cdef inline uint32_t rules_after(uint32_t rules, uint32_t joiner, size_t words) noexcept nogil:
-    """The rules that are alive when this character follows the first so many words."""
+    """Return the rules that still apply when this joiner follows the first `words` words."""
     cdef uint32_t alive = 0
     if joiner == c"'":
         alive = RULE_APOSTROPHE
@@ -259,7 +264,7 @@ cdef Place standard_end(const AnalyzeCursor* cursor, Place start, uint32_t* toke
 
 
 cdef inline uint32_t rules_with(uint32_t rules, const Word* word, Place start, size_t words) noexcept nogil:
-    """The rules that are alive with this word as the last of so many."""
+    """Return the rules that still apply after this word, which is number `words` in the token."""
     if not word.letters:
         rules &= ~<uint32_t>(RULE_APOSTROPHE | RULE_COMPANY)
     if not word.letters or word.end.character - start.character != 1:
@@ -300,7 +305,7 @@ cdef inline size_t put_character(uint8_t* out, uint32_t code) noexcept nogil:
 
 
 cdef size_t write_token(AnalyzeCursor* cursor, size_t start, size_t end, uint32_t kind) noexcept nogil:
-    """The token's bytes into the buffer: at most TOKEN_CHARACTERS_MAX characters lie between start and end."""
+    """Copy a token of at most TOKEN_CHARACTERS_MAX characters to the buffer, applying the flags. Return its size."""
     cdef const uint8_t* text = cursor.text
     cdef uint8_t* out = cursor.buffer
     cdef size_t width, written = 0, index

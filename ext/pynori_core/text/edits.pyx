@@ -1,4 +1,8 @@
-"""How many edits turn one word into another, for one word against many; counting stops at a bound."""
+"""Computes the Levenshtein distance from one word to each of many others, giving up beyond a maximum.
+
+It uses the usual dynamic programming table, keeping only one row, and stops as soon as every cell of a row exceeds the
+maximum. The result is -1 then, and also for a word of more than WORD_CHARACTERS_MAX characters.
+"""
 
 from cpython.list cimport PyList_GET_ITEM, PyList_GET_SIZE
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
@@ -10,7 +14,7 @@ cdef enum:
 
 cdef int edits_between(const uint32_t* one, int one_size, const uint32_t* other, int other_size, int most,
                        int32_t* row) noexcept nogil:
-    """Insertions, deletions and replacements, or -1 when there are more than `most`. row: other_size + 1."""
+    """Return the edit distance, or -1 if it exceeds `most`. `row` is scratch space for other_size + 1 cells."""
     cdef int index, column, diagonal, above, least, cost
     if one_size - other_size > most or other_size - one_size > most:
         return -1
@@ -37,7 +41,7 @@ cdef int edits_between(const uint32_t* one, int one_size, const uint32_t* other,
 
 
 cdef int copy_word(str word, uint32_t* out) except -2:
-    """Its characters; their number, or -1 for a longer word than is looked at."""
+    """Copy a word's code points to `out`. Return their number, or -1 if the word is too long."""
     cdef Py_ssize_t size = len(word), index
     if size > WORD_CHARACTERS_MAX:
         return -1

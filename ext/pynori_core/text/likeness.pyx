@@ -1,4 +1,13 @@
-"""Measure the likeness of words."""
+"""Measures how similar other words are to one given word, from 0 (nothing in common) to 1 (equal).
+
+There are three measures. Levenshtein counts edits. Jaro-Winkler counts letters at or near the same position, and
+favours a common prefix. NGram (Kondrak's) counts edits of pairs of letters.
+
+`likeness_begin` prepares the given word. In particular, `places` gets a bit mask for each ASCII letter, of the
+positions where the word has it. `likeness_of` then scores a candidate, and uses these masks to reject most candidates
+cheaply. It returns -1 if the score is below `least`, if the words are identical, or if they share no *run* of
+consecutive letters of the length that `share_a_run` requires.
+"""
 
 from libc.stdint cimport int32_t
 from libc.string cimport memcmp, memset
@@ -170,7 +179,7 @@ cdef inline uint64_t places_of(const Likeness* likeness, uint32_t code) noexcept
 
 
 cdef double jaro_winkler(const Letters* shorter, const Letters* longer) noexcept nogil:
-    """Letters match within half the longer word."""
+    """Return the Jaro-Winkler similarity. Letters match if they are less than half the longer word apart."""
     cdef uint8_t used[LIKE_LETTERS_MAX]
     cdef uint32_t matched[LIKE_LETTERS_MAX]
     cdef int reach = max(longer.count // 2 - 1, 0)
