@@ -1,7 +1,12 @@
-"""Cells that cover circles and boxes: the same as pynori.spatial.cells finds for any shape, in one call.
+"""Finds the quadtree cells that cover a shape made of circles and boxes.
 
-Touches are worked out with the same arithmetic, so covers are equal to the last cell. The oldest cell on the border is
-quartered until there are enough.
+This is a fast path for pynori.spatial.cells, which handles any shape. It uses the same arithmetic, so both give exactly
+the same cells. places.pyx explains cells and their names.
+
+Each circle or box is a *part*. A cell is OUTSIDE a part, INSIDE it, or on its BORDER. `cover` starts with the smallest
+cell that contains the whole shape, and splits border cells into quarters, breadth first, until another split could
+exceed `cells_max`. A cell's `alive` bits name the parts whose border crosses it, and only those are tested in its
+quarters.
 """
 
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeASCII
@@ -24,7 +29,7 @@ cdef struct Cover:
     Part parts[PARTS_MAX]
     int part_count
     Square bounds
-    bint endless                   # the outermost cells go on for ever
+    bint endless                   # cells at the edge of `bounds` extend outwards, as far as `forever`
     double forever
 
 cdef double DEGREES = 180 / 3.14159265358979323846
@@ -33,13 +38,13 @@ cdef double DEGREES = 180 / 3.14159265358979323846
 # ---- how a cell lies to a part
 
 cdef inline double modulo(double value, double turn) noexcept nogil:
-    """As Python has it: never below 0."""
+    """Return the remainder as Python's % does, which is never negative for a positive divisor."""
     cdef double rest = fmod(value, turn)
     return rest + turn if rest < 0 else rest
 
 
 cdef inline double turn_of(double x, double other) noexcept nogil:
-    """The longitude from one to the other, the short way."""
+    """Return the signed difference in longitude from `x` to `other`, the short way round."""
     return modulo(other - x + 180, 360) - 180
 
 
@@ -112,7 +117,7 @@ cdef int box_touch(const Square* box, const Square* cell) noexcept nogil:
 
 
 cdef int look(const Cover* cover, const Square* square, uint64_t alive, uint64_t* left) noexcept nogil:
-    """How the cell lies to all of the shape, and the parts that still matter within it."""
+    """Classify a cell against the parts in `alive`, and set `left` to the parts whose border crosses it."""
     cdef Square cell = square[0]
     cdef const Part* part
     cdef int index, touch
@@ -150,7 +155,7 @@ cdef void quarter(const Square* square, int number, Square* out) noexcept nogil:
 
 
 cdef void around(const Square* shape, const Square* bounds, Cell* cell) noexcept nogil:
-    """The smallest cell that all of a shape lies in, for which it must lie in one piece within the bounds."""
+    """Find the smallest cell that contains a box. Use the root cell unless the box is strictly within the bounds."""
     cdef uint8_t low[CELL_LEVELS_MAX]
     cdef uint8_t high[CELL_LEVELS_MAX]
     cdef Square inner
@@ -194,7 +199,9 @@ cdef int parts_of(Cover* cover, list parts) except -1:
 
 
 cdef bint follows(str name, str other) except -1:
-    """Whether no name lies between all cells within one and the other one. (Before a first quarter lies its parent.)"""
+    """Return whether `other` comes directly after all cells within `name`, in the sorted order of names.
+
+    A name that ends in 0 never does, because its parent sorts just before it."""
     cdef Py_ssize_t size, other_size
     cdef const char* text = PyUnicode_AsUTF8AndSize(name, &size)
     cdef const char* next_text = PyUnicode_AsUTF8AndSize(other, &other_size)
@@ -207,7 +214,7 @@ cdef bint follows(str name, str other) except -1:
 
 
 def ranges(names not None):
-    """Cells next to each other in the order of names, joined."""
+    """Sort cell names, and merge consecutive ones into a list of (first, last)."""
     cdef list joined = []
     cdef str first = None
     cdef str last = None
@@ -225,7 +232,7 @@ def ranges(names not None):
 
 
 def cover(list parts not None, shape, bounds, bint endless, double forever, int cells_max):
-    """(names inside, names on the border) for circles and boxes."""
+    """Return (names of the cells inside the parts, names of those on their border). `shape` is their bounding box."""
     cdef Cover wanted
     cdef Square place
     cdef Cell* waiting

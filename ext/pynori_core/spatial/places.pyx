@@ -1,4 +1,12 @@
-"""Haversines, quartering of bounds, and counting of the edges that a ray crosses, each in one loop."""
+"""Geometry for spatial queries: distances on the sphere, quadtree cells, and tests of many points at once.
+
+Distances use the haversine formula. A *cell* is the whole coordinate area or a quarter of another cell. Its name has
+one digit per level: 0 and 1 for the lower quarters (west, east), and 2 and 3 for the upper ones. So a cell's name is a
+prefix of the names of all cells within it.
+
+`in_circle`, `in_box` and `in_polygon` take arrays of coordinates, run without the GIL, and return one byte per point. A
+point is in a polygon if a ray from it crosses an odd number of edges, or if it is on an edge.
+"""
 
 from cpython.bytearray cimport PyByteArray_AS_STRING
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
@@ -17,7 +25,7 @@ EARTH_RADIUS_KM = EARTH_KM             # the mean radius
 
 cdef inline double haversine(double latitude, double longitude, double cosine, double other_latitude,
                              double other_longitude) noexcept nogil:
-    """As distance_km; cosine: of the first latitude."""
+    """Return the distance in km. `cosine` is that of the first latitude, which callers compute once for many points."""
     cdef double up = sin((other_latitude - latitude) * RADIANS / 2)
     cdef double across = sin((other_longitude - longitude) * RADIANS / 2)
     cdef double square = up * up + cosine * cos(other_latitude * RADIANS) * across * across
