@@ -2,7 +2,7 @@
 
 An *analyzer* is an integer that combines one of three tokenizers (standard, letters, whitespace) with flags: lower-case
 the tokens, *clean* them (remove a possessive 's and the dots of an acronym), and drop stop words. `analyze_next`
-returns one token at a time. over one byte at a time, so nothing is read past the end.
+returns one token at a time. Invalid UTF-8 counts as a non-letter of one byte, so nothing is read past the end.
 
 The standard tokenizer keeps some words together that are linked by a *joiner*, such as `o'neil`, `U.S.A.`, `AT&T`,
 e-mail addresses, host names and `3.14`. Each such form is a *rule*. `standard_end` starts with the rules that the first

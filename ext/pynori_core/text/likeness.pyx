@@ -132,7 +132,9 @@ cdef inline bint letters_read(const uint8_t* text, size_t size, Letters* letters
 
 
 cdef bint share_a_run(const Letters* one, const Letters* other) noexcept nogil:
-    """Words of up to 4 letters have runs of 1 and 2, those of 5 runs of 2 and 3, longer ones runs of 3 and 4."""
+    """Return whether the words have a common substring of the required length.
+
+    That is 1 if the longer word has up to 4 letters, 2 if it has 5, else 3 (both words then need 5 letters)."""
     cdef int longer = max(one.count, other.count)
     cdef int size = 3 if longer > PAIRED_LETTERS else 2 if longer == PAIRED_LETTERS else 1
     cdef int start, place

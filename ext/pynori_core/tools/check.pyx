@@ -69,7 +69,7 @@ def check_headers(DiskHandle disk not None):
 
 
 cdef list check_seals(Environment owner):
-    """E2. A crash may have torn a copy, which the recovery writes again."""
+    """Check the blocks of seals (E2), unless a recovery is pending, since that rewrites a copy torn by a crash."""
     cdef uint64_t block
     if owner.env.published_txn != owner.env.checkpoint_txn:
         return []

@@ -5,11 +5,8 @@ version that was really written, and the one with the highest etag is taken for 
 lost, however. The surviving pages of the index of ids and of the set of live rows give each document a *judgement*:
 
 - "current": the set or the index confirms this version, and nothing contradicts it.
-
 - "possible": neither survives for this id, so the document may have been changed or deleted later.
-
 - "outdated": a newer version existed and is lost, or the document was deleted.
-
 - "conflict": one of several unresolved versions. The newest counts as the document, and the others as outdated.
 
 Values of other trees (the cluster's state) are changed in place, so each is taken from the most recently written page.
@@ -237,7 +234,7 @@ cdef class Salvage:
         return load64_be(leaf_key(entry)) if entry.key_size == 8 else 0
 
     cdef object entry_value(self, bytearray content, uint32_t position, Value* value):
-        """The value of an entry; returns what must stay alive as long as it is used, None when it is not whole."""
+        """Point `value` at an entry's value. Return the buffer to keep alive, or None if the value is incomplete."""
         cdef const LeafEntry* entry = leaf_entry(<const uint8_t*><const char*>content, position)
         cdef const PageHeader* leaf = <const PageHeader*><const char*>content
         cdef const PageHeader* header
