@@ -1,10 +1,13 @@
 """Log-structured stores: a memory table over sorted runs, merged in the background. FORMAT.md has their bytes.
 
-A key inside is the number of its store, big endian, and the user's key. So all stores share one key space, and the key
-of four bytes alone holds a store's clock. Runs have no versions: a newer run hides an older one, and a snapshot keeps
-the runs that it began with.
+A *run* is a sorted sequence of immutable files. An internal key is the number of its store (four bytes, big endian)
+followed by the user's key, so all stores share one key space. The four bytes alone are the key of the store's
+*clock*, a time that the user sets and against which entries expire. A run holds one version of a key: a newer run
+hides an older one, and a snapshot keeps the runs that it began with.
 
-One extension module, its parts from the bottom up: a part uses those above it in this list.
+Every written entry gets the next *position*, a sequence number. A snapshot sees the entries up to its position.
+
+The files below are compiled as one extension module. Each uses only those that are included before it.
 """
 
 include "entries.pyx"

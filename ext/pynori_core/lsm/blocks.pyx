@@ -1,8 +1,13 @@
-"""Blocks of run files: their envelope of checksum and encryption, reading them, and the cache.
+"""Reading the blocks of run files, and the block cache.
 
-The cache is a ring with a clock hand. It takes the memory that memory tables and indexes leave. Once it is full it
-admits only some of the blocks that are read, so that a scan or evenly spread reads do not flush it. A block enters it
-compressed, which saves more reads from the disk, and is kept plain if it is hot or there is room.
+On disk a block is wrapped in an *envelope*: the payload, which may be compressed and encrypted, is followed by a
+seal (if it is encrypted) and a trailer with a checksum. In memory a Block counts its references. Each block of a
+file has a *slot* in the file's index, which points to the cached copy or is NULL.
+
+The cache evicts by the clock algorithm, and uses the memory that memory tables and indexes leave free. Once it is
+full it admits only some of the blocks that are read, so that a scan or evenly spread reads do not flush it. Blocks
+are first cached in compressed form, so that more of them fit. A later hit replaces a block by its uncompressed
+("plain") form if the block is hot or the cache has room to spare.
 """
 
 from libc.errno cimport EAGAIN, ENODATA
@@ -27,7 +32,7 @@ cdef enum:
     READ_UNCACHED = 256            # beside LsmFlag: the block is not put into the cache
 
 cdef packed struct BlockTrailer:
-    uint32_t plain_size            # above the payload's size: that is compressed
+    uint32_t plain_size            # if it exceeds the payload's size, the payload is compressed
     uint64_t hash
 
 cdef packed struct BlockPlace:     # seeds the hash, and is authenticated with the payload
@@ -122,7 +127,7 @@ cdef bint block_is_sound(Block* block) noexcept nogil:
 
 
 cdef inline size_t block_memory(size_t size) noexcept nogil:
-    """In few steps, so that the allocator can reuse what an eviction frees."""
+    """Round a block's memory up to 128 bytes, so that the allocator can reuse what an eviction frees."""
     return (sizeof(Block) + size + 127) & ~<size_t>127
 
 
@@ -193,7 +198,7 @@ cdef void cache_trim(Lsm* lsm) noexcept nogil:
 
 
 cdef void cache_put(Lsm* lsm, Block** slot, Block* block) noexcept nogil:
-    """In the place of what the slot has, if room can be made."""
+    """Cache the block if room can be made for it. The slot's previous block is evicted in any case."""
     cdef size_t size_bytes = block_memory(block.size)
     mutex_lock(&lsm.cache_mutex)
     if slot[0] != NULL:
@@ -213,7 +218,7 @@ cdef void cache_put(Lsm* lsm, Block** slot, Block* block) noexcept nogil:
 
 
 cdef void cache_offer(Lsm* lsm, Block** slot, Block* plain, const uint8_t* payload, size_t size) noexcept nogil:
-    """After a miss."""
+    """Count a cache miss, and cache the block that was read if it is admitted."""
     cdef Block* packed
     if (atomic_add64(&lsm.counters.cache_misses, 1) % ADMITTED_SHARE and cache_is_full(lsm, block_memory(size))) \
             or plain.size > lsm.options.memory_bytes // EVICTIONS_MAX:
@@ -242,7 +247,7 @@ cdef Block* cache_take(Lsm* lsm, Block** slot, bint* is_hot) noexcept nogil:
     return block
 
 
-# Reading. The caller releases the block, and the index of its file is loaded.
+# Reading. The file's index must be loaded, and the caller must release the returned block.
 
 cdef int block_load(Lsm* lsm, const RunFile* file, uint32_t number, int flags, Block** block,
                     ErrorDetail* error) noexcept nogil:

@@ -1,4 +1,12 @@
-"""Writes entries in key order to new run files. A file is synced when it is finished, and removed if it is not."""
+"""Writes entries in key order to new run files. A file is synced when it is finished, and removed if it is not.
+
+A file consists of data blocks followed by one index block, which holds the Bloom filter, the offset of each block
+and a separator key for each block. The caller adds entries with `builder_add`, and calls `builder_end_file` when
+`builder_is_full` and after the last entry. `builder_files` then lists the finished files.
+
+A few of the entries that can expire are recorded as *samples*, from which workers.pyx later estimates how much of
+the file has expired.
+"""
 
 from libc.errno cimport EEXIST
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -172,7 +180,7 @@ cdef int builder_end_block(Builder* builder, ErrorDetail* error) noexcept nogil:
 
 
 cdef void builder_sample(Builder* builder, const Entry* entry) noexcept nogil:
-    """Each sample is drawn from the expiring entries so far, by their size."""
+    """Update the file's samples by reservoir sampling over its expiring entries, weighted by their size."""
     cdef uint64_t draw
     cdef int i
     builder.expiring += 1
@@ -207,7 +215,7 @@ cdef int builder_add(Builder* builder, const Entry* entry, ErrorDetail* error) n
 
 
 cdef bint builder_append_index(Builder* builder) noexcept nogil:
-    """To the empty file buffer, which is aligned for the filter. False: no memory."""
+    """Write the index block to the file buffer, which must be empty to align the filter. False: no memory."""
     cdef Output* buffer = &builder.buffers[<int>BUFFER_FILE]
     cdef const uint64_t* hashes = <const uint64_t*>builder.buffers[<int>BUFFER_HASHES].data
     cdef uint32_t lines = builder.record.entries // FILTER_LINE_KEYS + 1
@@ -237,7 +245,7 @@ cdef bint builder_append_index(Builder* builder) noexcept nogil:
 
 
 cdef int builder_keep(Builder* builder, RunFile* file, ErrorDetail* error) noexcept nogil:
-    """A finished file joins the output."""
+    """Add a finished file to the builder's output, with a reference of its own."""
     cdef Output* finished = &builder.buffers[<int>BUFFER_FINISHED]
     output_append(finished, &file, sizeof(RunFile*))
     if finished.failure:
@@ -247,7 +255,7 @@ cdef int builder_keep(Builder* builder, RunFile* file, ErrorDetail* error) noexc
 
 
 cdef int builder_end_file(Builder* builder, ErrorDetail* error) noexcept nogil:
-    """Its index is loaded at once, so that readers who must not wait find it."""
+    """Finish the current file, if any, and load its index now, so that readers who must not wait can use it."""
     cdef RunFile* file
     cdef Key first
     cdef int result

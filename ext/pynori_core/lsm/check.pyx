@@ -1,4 +1,4 @@
-"""Reads every run file past the cache of blocks, and verifies the invariants of FORMAT.md."""
+"""Verifies all run files against the invariants L2 to L5 of FORMAT.md, bypassing the block cache."""
 
 from libc.stdint cimport uint32_t, uint64_t
 
@@ -7,7 +7,7 @@ from pynori_core.storage cimport disk_error
 
 
 cdef const char* check_block(const RunFile* file, uint32_t number, const Block* block, FileRecord* sums) noexcept nogil:
-    """What is wrong with it, or NULL."""
+    """Add the block's counts to `sums`. Return a format string that describes its first defect, or NULL."""
     cdef Key low = index_key(file.index, number)
     cdef uint32_t i
     cdef Entry entry
@@ -35,7 +35,7 @@ cdef int check_unreadable(const ErrorDetail* cause, ErrorDetail* finding) noexce
 
 
 cdef int check_file(Lsm* lsm, RunFile* file, ErrorDetail* finding) noexcept nogil:
-    """The first finding."""
+    """Check one file, and leave its first defect, if any, in `finding`."""
     cdef FileRecord sums
     cdef ErrorDetail cause
     cdef Block* block = NULL

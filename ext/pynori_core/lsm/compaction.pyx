@@ -1,8 +1,15 @@
-"""Flushes and merges: both pass over their sources and write what is still needed to a new run.
+"""Flushes and merges, which both read their sources in key order and write what is still needed to a new run.
 
-A merge of neighbouring runs goes through the keys in steps. Each step adds a file to the output, which stands below the
-inputs, raises their floor to the next key, and commits. So the inputs give their space back as the output grows, every
-step can be tried again, and a merge that is cut off leaves ordinary runs.
+A `Job` is one flush of the frozen memory table, or one merge. workers.pyx chooses the jobs, and calls `job_step`
+until they are finished. A flush takes a single step.
+
+A merge of neighbouring runs goes through the keys in steps. Each step adds a file to the output run, which is listed
+as older than the inputs. It then raises the inputs' *floor*, the key below which a run is ignored, to the next key,
+and commits the manifest. So the inputs give their space back as the output grows, every step can be retried, and an
+interrupted merge leaves ordinary runs.
+
+A job also estimates the *garbage* of its output: the bytes of its deletions, and of the entries that it hides in
+older runs. For that it looks up one in every `stride` keys, on average, in the older runs.
 """
 
 from libc.stdint cimport UINT32_MAX, UINT64_MAX, uint64_t
@@ -50,7 +57,7 @@ cdef struct Step:
 
 
 cdef int step_make_ranges(Step* step, ErrorDetail* error) noexcept nogil:
-    """The output has all ranges of the inputs from its first step on: they apply only to runs that are older still."""
+    """Give the output all deleted ranges of the inputs. That is safe from the first step: they affect older runs."""
     cdef Job* job = step.job
     cdef Output intervals, encoded
     cdef size_t i
@@ -74,7 +81,7 @@ cdef int step_make_ranges(Step* step, ErrorDetail* error) noexcept nogil:
 
 
 cdef int step_begin(Step* step, Job* job, ErrorDetail* error) noexcept nogil:
-    """`step_release` follows in any case."""
+    """Prepare a step. The caller must call `step_release` even if this fails."""
     cdef Lsm* lsm = job.lsm
     cdef View* view
     cdef size_t first_older, i
@@ -105,7 +112,7 @@ cdef void step_release(Step* step) noexcept nogil:
 
 
 cdef int step_pace(Step* step, ErrorDetail* error) noexcept nogil:
-    """Merges share `compaction_bytes_per_s`."""
+    """Wait as needed to keep all merges together under `compaction_bytes_per_s`. Fail if the stores are closing."""
     cdef Lsm* lsm = step.job.lsm
     cdef uint64_t offset = builder_offset(&step.builder)
     cdef uint64_t until_us
@@ -124,7 +131,7 @@ cdef int step_pace(Step* step, ErrorDetail* error) noexcept nogil:
 
 
 cdef void step_sample(Step* step, const Entry* entry) noexcept nogil:
-    """What the entry hides in older runs stands for a stride of entries. A failed read leaves the estimate low."""
+    """Count the entry that this one hides as garbage, `stride` times. A failed read leaves the estimate low."""
     cdef uint64_t stride = step.job.stride
     cdef uint64_t hash = key_hash(entry.key)
     cdef ErrorDetail ignored
@@ -139,7 +146,7 @@ cdef void step_sample(Step* step, const Entry* entry) noexcept nogil:
 
 
 cdef int step_add(Step* step, const Entry* entry, ErrorDetail* error) noexcept nogil:
-    """Writes the entry, a deletion in its place, or nothing."""
+    """Write the entry, or a deletion if it has expired. Omit it if no reader can need it."""
     cdef ErrorDetail ignored
     cdef Entry deletion
     ignored.code = OK
@@ -188,7 +195,7 @@ cdef int step_move(Step* step, Source* top, ErrorDetail* error) noexcept nogil:
 
 
 cdef int step_write(Step* step, ErrorDetail* error) noexcept nogil:
-    """A flush writes all its files, a merge stops after a full one."""
+    """Write the files of one step: all of them for a flush, and up to the first full one for a merge."""
     cdef Source* top = NULL
     cdef int result = merge_next(&step.merge, READ_UNCACHED, &top, error)
     while result == OK:
@@ -268,7 +275,7 @@ cdef int job_step(Job* job, ErrorDetail* error) noexcept nogil:
 
 
 cdef void job_init(Job* job, Lsm* lsm, Memtable* memtable, size_t first, size_t count) noexcept nogil:
-    """Takes the frozen memory table, or runs of the present view. With Lsm.mutex."""
+    """Set up a flush of `memtable`, or a merge of `count` runs from index `first`. The caller holds Lsm.mutex."""
     cdef View* view = lsm.present.view
     cdef uint64_t entries = 0 if memtable == NULL else memtable.keys
     cdef size_t i, j

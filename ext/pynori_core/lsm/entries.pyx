@@ -1,4 +1,12 @@
-"""Keys, entries and batches. An entry has the same bytes in a batch, the journal, the memory table and a block."""
+"""Keys, entries and batches. An entry has the same bytes in a batch, the journal, the memory table and a block.
+
+An entry is a varint with the size of the key, the key, a varint with the size of the value and the entry's kind in
+its two low bits, eight bytes of expiry time if the kind is ENTRY_EXPIRING, and the value. `Key` is used for any
+borrowed span of bytes.
+
+A batch is a sequence of entries. The functions that add to it return no error. The batch keeps its first failure,
+which `lsm_write` reports.
+"""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -47,7 +55,7 @@ cdef int no_memory(ErrorDetail* error) noexcept nogil:
 # Keys.
 
 cdef inline int key_compare(Key a, Key b) noexcept nogil:
-    """Keys are short and differ early: a call of memcmp would take longer than this."""
+    """Compare bytewise. Keys are short and differ early, so this is faster than a call of memcmp."""
     cdef size_t shorter = min(a.size, b.size)
     cdef size_t i = 0
     while i + 8 <= shorter:
@@ -136,7 +144,7 @@ cdef inline Key entry_key(const uint8_t* source) noexcept nogil:
 
 
 cdef inline void entry_read(const uint8_t* source, Entry* entry) noexcept nogil:
-    """Of bytes that we have made, or that `entry_check` has passed."""
+    """Decode an entry without checks. It must come from this module, or have passed `entry_check`."""
     cdef size_t tagged = 0
     cdef const uint8_t* position
     entry.key = entry_key(source)
@@ -169,7 +177,7 @@ cdef inline bint entry_check(const uint8_t* source, const uint8_t* end, Entry* e
 
 cdef uint8_t* entry_append(Output* output, uint32_t store, const void* key, size_t key_size, int kind,
                            size_t value_size, uint64_t expires) noexcept nogil:
-    """Returns the room for the value; NULL: the output has failed."""
+    """Append an entry, and return where the caller must write its value, or NULL if the output has failed."""
     cdef uint8_t* position
     if not output_reserve(output, ENTRY_OVERHEAD_MAX + STORE_SIZE + key_size + value_size):
         return NULL
@@ -254,7 +262,7 @@ cdef void batch_add_range(LsmBatch* batch, uint32_t store, const void* start, si
 
 cdef void lsm_batch_delete_range(LsmBatch* batch, uint32_t store, const void* start, size_t start_size,
                                  const void* end, size_t end_size) noexcept nogil:
-    cdef uint8_t lowest = 0        # leaves the clock
+    cdef uint8_t lowest = 0        # the lowest user key, so that the store's clock is not deleted
     batch_add_range(batch, store, start if start_size else &lowest, start_size or 1, end, end_size)
 
 

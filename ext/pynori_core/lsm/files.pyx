@@ -1,6 +1,8 @@
 """Run files: their names, their index and Bloom filter, and the search for one key.
 
-A file is opened, and its index read, when it is first needed. Both stay until the file goes.
+A file is opened, and its index is read, when it is first needed. Both are kept until the file is freed. A lookup
+tests the Bloom filter, finds the one block that can hold the key by a binary search of the index, and searches that
+block. The index search compares *heads* (see `key_head`), and whole keys only where the heads are equal.
 """
 
 from libc.errno cimport ENOENT
@@ -29,7 +31,7 @@ cdef void file_name(uint64_t number, char* name) noexcept nogil:
 
 
 cdef uint64_t file_number(const char* name) noexcept nogil:
-    """0: it is not a run file."""
+    """Return the number in the name of a run file, or 0 for any other name."""
     cdef char* end = NULL
     cdef uint64_t number
     if strncmp(name, b"run.", 4) != 0 or strlen(name) != 20:
@@ -39,7 +41,7 @@ cdef uint64_t file_number(const char* name) noexcept nogil:
 
 
 cdef void file_remove(Lsm* lsm, uint64_t number) noexcept nogil:
-    """What cannot be removed is tried again by the next opening."""
+    """Delete a run file. A failure is ignored, because the next opening removes leftover files."""
     cdef char name[DISK_NAME_MAX]
     file_name(number, name)
     if not atomic_load32(&lsm.keeps_files):
@@ -74,14 +76,14 @@ cdef void file_free(Lsm* lsm, RunFile* file) noexcept nogil:
 
 
 cdef inline uint64_t stored_share(const RunFile* file, uint64_t plain_bytes) noexcept nogil:
-    """What so many bytes of entries take in the file."""
+    """Estimate the space on disk that `plain_bytes` of uncompressed entries take in this file."""
     return <uint64_t>(<double>plain_bytes * file.record.size_bytes / file.record.plain_bytes)
 
 
 # The filter.
 
 cdef inline size_t filter_line(uint64_t hash, uint32_t lines) noexcept nogil:
-    """The index of its first word."""
+    """Return the index of the first word of the filter's cache line for this hash."""
     return ((hash >> 32) * lines >> 32) * 8
 
 
@@ -112,7 +114,7 @@ cdef void index_free(FileIndex* index) noexcept nogil:
 
 
 cdef bint index_lay_out(const RunFile* file, FileIndex* index, size_t size) noexcept nogil:
-    """False: the payload is not an index of this file."""
+    """Point the fields of `index` into its stored bytes. Return False if these are no valid index of the file."""
     cdef uint64_t blocks = file.record.blocks
     cdef uint64_t filter_bytes = <uint64_t>file.record.filter_lines * FILTER_LINE_BYTES
     cdef uint32_t i

@@ -1,7 +1,10 @@
-"""The manifest: the tree `stores` says which runs there are, and up to which write they hold everything.
+"""The manifest: the B+tree `stores`, which lists the runs and the position up to which they hold all writes.
 
-Key 0 has the list of runs. The number of a file leads to its record, and that of a run to its deleted ranges. A change
-is an ordinary transaction, committed after its new files, their names and all earlier writes are durable.
+Key 0 holds the list of runs. Files and runs are numbered from one sequence: a file's number is the key of its
+FileRecord, and a run's number is the key of its deleted ranges. A change is an ordinary transaction, which is
+committed only after its new files, their directory entries and all earlier writes are durable.
+
+Each change has a new `stamp`, and marks the files that it keeps with it. The records of the other files are deleted.
 """
 
 from libc.stdint cimport SIZE_MAX, UINT32_MAX, uint8_t, uint64_t
@@ -196,7 +199,7 @@ cdef bint record_take(Key* rest, void* record, size_t size) noexcept nogil:
 
 
 cdef Key manifest_get(Tree* tree, uint64_t number) noexcept nogil:
-    """Empty if it is not there or cannot be read."""
+    """Return the value under a number, or an empty one if it is missing or cannot be read."""
     cdef Value value
     return Key(value.data, value.size) if tree_get64(tree, number, &value) == OK else NO_KEY
 

@@ -1,8 +1,11 @@
-"""The memory table: a B+tree over records in an arena, with a filter in front of it.
+"""The memory table, which holds recent writes: a B+tree over records in an arena, behind a Bloom filter.
 
-A node holds eight bytes of each key, taken after the prefix that all keys between its bounds share, so a search seldom
-touches a record. A key's slot has its newest record, which leads to the older ones. One writer changes the tree, under
-`mutex`. Readers take the mutex for each step until the table is frozen.
+A *record* is one version of a key. The key's slot in a leaf points to the newest record, which links to the older
+ones, so a snapshot can find the version as of its position. A node also holds the *head* of each key: eight bytes,
+taken after the prefix that all keys between the node's bounds share. So a search seldom touches a record.
+
+One writer changes the tree, under `mutex`. Readers take the mutex for each step until the table is *frozen*, that
+is, closed to writes and waiting for its flush. Deleted ranges are kept apart; see ranges.pyx.
 """
 
 from libc.stdint cimport SIZE_MAX, uint8_t, uint32_t, uint64_t
@@ -45,7 +48,7 @@ cdef struct Memtable:
     Arena arena
     Node* root
     int height                     # 0: the root is a leaf
-    uint64_t keys                  # counted; a place in the tree is valid while this stays
+    uint64_t keys                  # counts new keys and splits; a Place is valid while this is unchanged
     Boundary* ranges               # the writer's; readers have the root of their snapshot until it is frozen
     uint64_t* filter               # atomic words
     uint64_t filter_words
@@ -165,7 +168,7 @@ cdef inline void node_insert(Node* node, uint32_t index, Record* record) noexcep
 
 
 cdef void node_narrow(Node* node, const Record* low, const Record* high) noexcept nogil:
-    """Its bounds have moved closer. NULL: there is none."""
+    """Recompute the shared prefix and the heads after the node's bounds have narrowed. NULL means unbounded."""
     cdef uint32_t skip = <uint32_t>key_shared(record_key(low), record_key(high))
     cdef uint32_t i
     if skip == node.skip:
@@ -205,7 +208,7 @@ cdef bint node_split(Memtable* table, Branch* parent, uint32_t index, bint branc
 
 
 cdef bint memtable_link(Memtable* table, Record* record, Key key) noexcept nogil:
-    """Splits full nodes on the way down, so that a parent always has room."""
+    """Insert the record, splitting full nodes on the way down so that a parent always has room. False: no memory."""
     cdef Node* node = table.root
     cdef Node* child
     cdef Record* low = NULL
@@ -247,7 +250,7 @@ cdef bint memtable_link(Memtable* table, Record* record, Key key) noexcept nogil
 
 
 cdef bint memtable_add(Memtable* table, const Entry* entry, uint64_t position) noexcept nogil:
-    """For the writer, with the mutex. False: no memory."""
+    """Add a copy of the entry. The caller holds the table's mutex. Return False if memory runs out."""
     cdef Record* record = <Record*>arena_take(&table.arena, sizeof(Record) + entry.whole.size, 8)
     cdef uint64_t hash = key_hash(entry.key)
     cdef uint64_t* word = filter_word(table, hash)
@@ -303,7 +306,7 @@ cdef const Record* memtable_get(Memtable* table, Key key, uint64_t hash, uint64_
 
 
 cdef inline void place_prefetch(const Place* place, int direction) noexcept nogil:
-    """Records lie in the order of their writing, so each is a cache miss."""
+    """Prefetch records ahead of a scan. They lie in the order of their writing, so each would be a cache miss."""
     cdef Node* leaf = place.leaf
     cdef int index = place.index + PREFETCHED_RECORDS * direction
     if place.index == 0 and leaf.next != NULL:

@@ -1,7 +1,12 @@
 """One ordered pass over memory tables and runs, which yields the newest entry of each key.
 
-The sources are kept in the order of their keys. Those at the front that have to move do so at the start of the next
-call. So an entry stays valid until then, and a call that failed, or would have had to wait, can be repeated.
+Cursors and compaction both use it. A *source* is a position in one memory table or run. `Merge.order` keeps the
+sources sorted by their current keys, the newer source first among equal keys. `merge_next` returns the first one,
+and only marks the sources that have to advance as *stale*. They move at the start of the next call. So an entry
+stays valid until then, and a call that failed, or would have had to wait, can be repeated.
+
+An entry is *covered* if a newer range deletion includes its key. Each source remembers the last `Cover` (see
+ranges.pyx) that was looked up in its ranges, since the next key is usually in it too.
 """
 
 from libc.stdint cimport UINT64_MAX, uint32_t, uint64_t
@@ -61,7 +66,7 @@ cdef bint merge_init(Merge* merge, Lsm* lsm, size_t sources_max, uint64_t positi
 
 
 cdef void merge_add(Merge* merge, Memtable* memtable, Run* run, const Boundary* ranges, Key start) noexcept nogil:
-    """A source that is older than those before. The caller keeps it, and `start`, until the release."""
+    """Add a source that is older than all before it. The caller keeps it and `start` alive until the release."""
     cdef Source* source = &merge.sources[merge.count]
     source.memtable, source.run, source.ranges, source.covered = memtable, run, ranges, False
     source.move, source.target, source.block, source.position = MOVE_SEEK, start, NULL, UINT64_MAX
@@ -95,7 +100,7 @@ cdef Cover source_cover(const Source* source, Key key) noexcept nogil:
 
 
 cdef Key source_target(const Merge* merge, const Source* source) noexcept nogil:
-    """Beyond the ranges of newer sources that cover it, so that no deleted block is read."""
+    """Return the key to seek, moved past ranges that newer sources have deleted, so that no dead block is read."""
     cdef Key target = source.target
     cdef Cover cover
     cdef size_t i
@@ -171,7 +176,7 @@ cdef int source_seek(Merge* merge, Source* source, int flags, ErrorDetail* error
 
 
 cdef inline int source_move(Merge* merge, Source* source, int flags, ErrorDetail* error) noexcept nogil:
-    """E_NOT_FOUND at its end."""
+    """Make the source's pending step or seek. Return E_NOT_FOUND if it has no more entries."""
     cdef const Record* record
     cdef bint seeks = source.move == MOVE_SEEK
     cdef int result = OK
@@ -231,7 +236,7 @@ cdef inline int merge_settle(Merge* merge, int flags, ErrorDetail* error) noexce
 
 
 cdef inline bint cover_holds(const Merge* merge, const Cover* cover, Key key) noexcept nogil:
-    """For a key that comes after one of the cover's."""
+    """Return whether the cover still includes `key`, given that it included an earlier key of the pass."""
     if merge.direction < 0:
         return key_compare(key, cover.start) >= 0
     return cover.end.size == 0 or key_compare(key, cover.end) < 0

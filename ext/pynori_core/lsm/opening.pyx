@@ -1,4 +1,9 @@
-"""An Lsm is opened and closed: options, manifest, replay of the log, leftover files, threads."""
+"""Opening and closing the stores of an environment.
+
+Opening fills in and checks the options, reads the manifest (or creates it the first time), and replays the log into
+a new memory table. Unless the environment is read-only, it then removes the run files that the manifest does not
+list, and starts the threads. Closing syncs the log and stops the threads; it does not flush.
+"""
 
 from libc.stdint cimport UINT64_MAX, uint64_t
 from libc.stdlib cimport bsearch, calloc, free, qsort
@@ -36,7 +41,7 @@ cdef int option_check(const char* name, uint64_t given, uint64_t low, uint64_t h
 
 
 cdef int options_complete(LsmOptions* options, ErrorDetail* error) noexcept nogil:
-    """A default follows the options that were given."""
+    """Replace each option that is 0 by a default that suits the given ones, and check the limits of all."""
     options.memory_bytes = options.memory_bytes or max(
         min(<uint64_t>MEMORY_BYTES_DEFAULT, budget_share(0)), 4 * min(options.flush_bytes, <uint64_t>FLUSH_BYTES_MAX),
         <uint64_t>MEMORY_BYTES_MIN)
@@ -98,7 +103,7 @@ cdef int leftovers_remove(Lsm* lsm, ErrorDetail* error) noexcept nogil:
 # Opening and closing.
 
 cdef int refuse_database(Lsm* lsm, ErrorDetail* error) noexcept nogil:
-    """Backups and compactions of a database of documents would leave stores out."""
+    """Refuse an environment that holds a database of documents, whose backups and compactions would omit stores."""
     cdef Tree tree
     cdef Txn txn
     cdef bint found = env_begin_read(lsm.env, &txn) == OK and tree_open(&txn, b"database", 8, &tree) == OK

@@ -1,4 +1,9 @@
-"""The Python interface of the log-structured stores: batches, snapshots, scans, exports and ingests."""
+"""The Python interface of the log-structured stores: batches, snapshots, scans, exports and ingests.
+
+These classes wrap the `lsm_*` functions and turn their error codes into exceptions. A read is first tried with the
+GIL held and LSM_NO_WAIT, which is cheapest when the data is in memory. If it needs the disk, it is repeated without
+the GIL, or raises Busy if the caller has passed `wait=False`.
+"""
 
 cimport cython
 from libc.stdint cimport uint8_t, uint32_t, uint64_t

@@ -1,4 +1,8 @@
-"""Deleted ranges, as a search tree of boundaries: each says when the keys from it up to the next one were deleted.
+"""Range deletions, kept as a binary search tree of boundaries.
+
+A *boundary* is a key and a position. It says that the keys from it up to the next boundary were deleted by the write
+at that position, or are not deleted if the position is 0. A *cover* is such a stretch between two neighbouring
+boundaries. In a run the position is only 1 or 0, because its ranges apply to older runs alone.
 
 A boundary never changes once a reader can reach it. A memory table adds a range by copying a path of its treap, so a
 snapshot is a root and needs no lock. A run has a balanced tree, built from its sorted list of ranges.
@@ -77,7 +81,7 @@ cdef Boundary* treap_side(Treap* treap, Boundary* node, Key key, int side) noexc
 
 
 cdef Boundary* treap_join(Boundary* low, Boundary* high) noexcept nogil:
-    """Changes the two edges that face each other, which nobody else has."""
+    """Join two treaps. This changes the two edges that face each other, so these must be private copies."""
     if low == NULL or high == NULL:
         return high if low == NULL else low
     if low.priority > high.priority:
@@ -88,7 +92,7 @@ cdef Boundary* treap_join(Boundary* low, Boundary* high) noexcept nogil:
 
 
 cdef Boundary* treap_delete(Arena* arena, Boundary* root, Interval keys, uint64_t position) noexcept nogil:
-    """The root of a tree in which the keys, which stay where they are, are deleted too. NULL: no memory."""
+    """Return the root of a new tree in which `keys` are deleted too, or NULL without memory. Keys are not copied."""
     cdef Treap treap = Treap(arena, False)
     cdef Boundary* low = treap_side(&treap, root, keys.start, -1)
     cdef Boundary* high = treap_side(&treap, root, keys.end, 1)
@@ -132,7 +136,7 @@ cdef bint sized_take(Key* rest, Key* key) noexcept nogil:
 
 
 cdef void intervals_encode(Interval* intervals, size_t count, Output* encoded) noexcept nogil:
-    """Their union, for `ranges_make`."""
+    """Sort the intervals, and encode their union in the form that `ranges_make` takes."""
     cdef size_t i = 0
     cdef Key end
     if count:
@@ -156,7 +160,7 @@ cdef Boundary* ranges_balance(Boundary* boundaries, size_t count) noexcept nogil
 
 
 cdef size_t ranges_count(Key encoded) noexcept nogil:
-    """SIZE_MAX unless the boundaries ascend and come in pairs."""
+    """Count the encoded boundaries. Return SIZE_MAX unless they ascend and come in pairs."""
     cdef Key before = NO_KEY
     cdef Key key = NO_KEY
     cdef size_t count = 0
@@ -169,7 +173,7 @@ cdef size_t ranges_count(Key encoded) noexcept nogil:
 
 
 cdef Ranges* ranges_make(Key encoded) noexcept nogil:
-    """Of bytes that `ranges_count` accepts, which are copied. NULL: no memory."""
+    """Build the ranges of a run from a copy of bytes that `ranges_count` accepts. NULL: no memory."""
     cdef size_t count = ranges_count(encoded)
     cdef Ranges* ranges = <Ranges*>calloc(1, sizeof(Ranges) + count * sizeof(Boundary) + encoded.size)
     cdef size_t i
@@ -185,7 +189,7 @@ cdef Ranges* ranges_make(Key encoded) noexcept nogil:
 
 
 cdef inline bint unreference(uint32_t* references) noexcept nogil:
-    """True for the last holder."""
+    """Drop one reference, and return whether it was the last."""
     return atomic_add32(references, <uint32_t>-1) == 0
 
 

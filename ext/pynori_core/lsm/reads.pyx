@@ -1,4 +1,12 @@
-"""Point reads and cursors over a snapshot."""
+"""Point reads and cursors over a snapshot.
+
+A point read looks in the active memory table, the frozen one, and then the runs from newest to oldest. It stops at
+the first entry or deleted range for its key. A cursor merges the same sources; see merge.pyx.
+
+An entry that is found is then *judged*: it counts as absent if it is a deletion, or has expired by the caller's
+`now` or by its store's clock. With LSM_NO_WAIT, a call returns E_BUSY instead of waiting for the disk, and may be
+repeated.
+"""
 
 from libc.stdint cimport UINT32_MAX, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
@@ -164,7 +172,7 @@ cdef int cursor_open(Lsm* lsm, const LsmSnapshot* snapshot, uint32_t first_store
 cdef int lsm_cursor_open(Lsm* lsm, LsmSnapshot* snapshot, uint32_t store, const void* start, size_t start_size,
                          const void* end, size_t end_size, uint64_t now, int flags, LsmCursor** cursor,
                          ErrorDetail* error) noexcept nogil:
-    cdef uint8_t lowest = 0        # leaves the clock out
+    cdef uint8_t lowest = 0        # the lowest user key, so that the scan omits the store's clock
     return cursor_open(lsm, snapshot, store, Key(<const uint8_t*>start, start_size) if start_size else Key(&lowest, 1),
                        store, Key(<const uint8_t*>end, end_size), now, flags, cursor, error)
 

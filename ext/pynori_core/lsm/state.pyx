@@ -3,6 +3,10 @@
 Locks, in the order in which they are taken: `manifest_mutex` or `sync_mutex`, `write_mutex`, `mutex`. The mutexes of a
 memory table, a file and the cache are taken last. Only the first two and that of a file are held while the disk works,
 so an event loop takes none of these.
+
+`Lsm` is the state of all stores of one environment. A `View` lists the memory tables and runs of one moment, a `Run`
+lists its files, and a snapshot is a view together with a position. writes.pyx explains the *pieces* of the log and
+the *pressure*, and views.pyx the *trash*.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
@@ -189,7 +193,7 @@ cdef inline uint64_t held_bytes(Lsm* lsm) noexcept nogil:
 
 
 cdef inline void estimate_outdate(Lsm* lsm) noexcept nogil:
-    """Has the next tick estimate again what has expired. With Lsm.mutex, after the change has become visible."""
+    """Make the next tick estimate the expired bytes anew. Call it with Lsm.mutex, once the change is visible."""
     if not lsm.estimate_is_stale:
         lsm.estimate_is_stale = True
         condition_broadcast(&lsm.sync_work)

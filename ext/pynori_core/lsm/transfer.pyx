@@ -2,6 +2,9 @@
 
 A small store is ingested as one batch. A larger one is written to files of its own, which become the newest run
 together with a range that deletes what the store held before.
+
+A chunk is a checksummed header followed by encoded entries in key order. Chunks are numbered, and the last one is
+marked, so an ingest detects any that is missing. Readers see nothing of an ingest before `lsm_ingest_finish`.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
@@ -48,7 +51,7 @@ cdef int lsm_export_next(LsmCursor* cursor, size_t size_bytes, Output* chunk, Er
     cdef int result = OK
     if cursor.exported:
         return E_NOT_FOUND
-    cursor.chunks += 1             # so that an ingest misses a chunk that has failed
+    cursor.chunks += 1             # even if this fails, so that an ingest notices the gap
     output_append(chunk, &header, sizeof(header))
     while result == OK and not chunk.failure:
         result = cursor_next(cursor, READ_UNCACHED, &entry, error)
@@ -109,7 +112,7 @@ cdef int ingest_check_header(LsmIngest* ingest, const ChunkHeader* header, size_
 
 
 cdef int ingest_take(LsmIngest* ingest, const uint8_t* entries, size_t size, ErrorDetail* error) noexcept nogil:
-    """Into the batch, under the number of the new store."""
+    """Check a chunk's entries and append them to the batch, renumbered for the store that is being ingested."""
     cdef Output* batch = &ingest.batch.entries
     cdef Key last = output_key(&ingest.last)
     cdef size_t offset = batch.size
@@ -201,7 +204,7 @@ cdef Run* ingest_run(LsmIngest* ingest) noexcept nogil:
 
 
 cdef int ingest_install(LsmIngest* ingest, ErrorDetail* error) noexcept nogil:
-    """What the memory table has of the store must be in an older run first."""
+    """Make the files the newest run. Flush first, or the store's old keys in the memory table would hide them."""
     cdef Lsm* lsm = ingest.lsm
     cdef int result = builder_end_file(&ingest.builder, error)
     cdef uint64_t failure_count

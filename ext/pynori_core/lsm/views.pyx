@@ -1,7 +1,8 @@
 """Runs, views and snapshots, which count their references.
 
-A view is the memory tables and runs of one moment. What loses its last reference and takes long to free goes to the
-trash, which the flush thread empties: the last holder may be an event loop.
+A view lists the memory tables and runs of one moment. A change publishes a new view, and readers keep the one that
+they took. Memory tables and files take long to free, and the last holder may be an event loop. So when they lose
+their last reference they go to the *trash*, two lists that the background threads empty.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
@@ -51,7 +52,7 @@ cdef void trash_empty(Lsm* lsm) noexcept nogil:
 # Runs.
 
 cdef Run* run_new(uint64_t number, Key floor, Ranges* ranges, size_t files_max) noexcept nogil:
-    """Without files yet. NULL: no memory."""
+    """Create a run with room for `files_max` files, which `run_extend` adds. NULL: no memory."""
     cdef Run* run = <Run*>calloc(1, sizeof(Run) + files_max * sizeof(RunFile*) + floor.size)
     if run != NULL:
         run.references, run.number, run.ranges, run.files = 1, number, ranges, <RunFile**>(run + 1)
@@ -93,7 +94,7 @@ cdef size_t run_search(const Run* run, Key key) noexcept nogil:
 
 
 cdef uint64_t runs_bytes(Lsm* lsm, Run** runs, size_t count, Interval keys) noexcept nogil:
-    """About how much of their files holds these keys. A file that cannot be read counts as a whole."""
+    """Estimate how many bytes of the runs' files hold these keys. A file that cannot be read counts in full."""
     cdef uint64_t size_bytes = 0
     cdef ErrorDetail ignored
     cdef RunFile* file
@@ -134,7 +135,7 @@ cdef void view_extend(View* view, Run** runs, size_t count) noexcept nogil:
 
 
 cdef void view_release(Lsm* lsm, View* view) noexcept nogil:
-    """Without Lsm.mutex."""
+    """Drop a reference to the view. The caller must not hold Lsm.mutex."""
     cdef size_t i
     if view != NULL and unreference(&view.references):
         for i in range(view.count):
@@ -145,7 +146,7 @@ cdef void view_release(Lsm* lsm, View* view) noexcept nogil:
 
 
 cdef size_t view_depth(const View* view) noexcept nogil:
-    """The runs that a key may be in. With Lsm.mutex."""
+    """Count the runs that one key may be in, which excludes unfinished outputs of merges. Needs Lsm.mutex."""
     cdef size_t depth = 0
     cdef size_t i
     for i in range(view.count):
@@ -177,7 +178,7 @@ cdef void pressure_update(Lsm* lsm) noexcept nogil:
 
 
 cdef View* view_publish(Lsm* lsm, View* view, Memtable* active, Memtable* frozen) noexcept nogil:
-    """With Lsm.mutex. Returns the view before, for the caller to release."""
+    """Make `view` the present one, with Lsm.mutex held. Return the previous view, which the caller releases."""
     cdef View* before = lsm.present.view
     view.active, view.frozen = active, frozen
     atomic_add32(&active.references, 1)
@@ -192,7 +193,7 @@ cdef View* view_publish(Lsm* lsm, View* view, Memtable* active, Memtable* frozen
 # Snapshots.
 
 cdef inline void snapshot_take(Lsm* lsm, const LsmSnapshot* given, LsmSnapshot* snapshot) noexcept nogil:
-    """Another reference to `given`, or to the present. It ends with `view_release`."""
+    """Copy `given`, or the present state if it is NULL. The caller must pass its view to `view_release`."""
     if given != NULL:
         snapshot[0] = given[0]
         atomic_add32(&snapshot.view.references, 1)

@@ -3,6 +3,11 @@
 Runs of similar size are merged four at a time, so an entry is written once for each fourfold growth. All runs are
 merged when garbage exceeds `garbage_percent` of the live data, or the newer runs have outgrown the oldest. Garbage is
 estimated from samples, so keys that are only added cause none.
+
+There are three kinds of thread. `sync_main` writes the log, on request and at each *tick* of one second while there
+is work. `flush_main` freezes and flushes memory tables, estimates what has expired, and empties the trash. Each
+`compaction_main` chooses and runs merges. A run is *free* if it is neither being merged nor damaged. *Garbage* is
+the space that overwritten, deleted and expired entries take.
 """
 
 from libc.stdint cimport UINT32_MAX, UINT64_MAX, uint64_t
@@ -40,7 +45,7 @@ cdef uint64_t run_garbage(const Run* run) noexcept nogil:
 
 
 cdef Choice choose_oldest(const Lsm* lsm, const View* view) noexcept nogil:
-    """The free runs at the old end, if they are due."""
+    """Choose all free runs at the old end if they have too much garbage, or have outgrown the oldest one."""
     cdef size_t first = view.count
     cdef uint64_t size_bytes = 0
     cdef uint64_t garbage = 0
@@ -71,7 +76,7 @@ cdef Choice choose_similar(const View* view) noexcept nogil:
 
 
 cdef Choice choose_cheapest(const View* view) noexcept nogil:
-    """The neighbours that take the fewest bytes for each run less."""
+    """Choose the neighbouring runs whose merge rewrites the fewest bytes for each run that it removes."""
     cdef Choice best = Choice(0, 0)
     cdef uint64_t best_cost = UINT64_MAX
     cdef uint64_t size_bytes
@@ -110,7 +115,7 @@ cdef Choice choose(Lsm* lsm) noexcept nogil:
 
 
 cdef uint64_t debt_bytes(Lsm* lsm) noexcept nogil:
-    """Of the runs that are being merged or are due."""
+    """Return the total size of the runs that are being merged or are due for a merge."""
     cdef const View* view = lsm.present.view
     cdef Choice choice = choose_oldest(lsm, view)
     cdef uint64_t size_bytes = 0
@@ -150,7 +155,7 @@ cdef void job_set_aside(Job* job, const ErrorDetail* damage) noexcept nogil:
 
 
 cdef void damage_forget(Lsm* lsm) noexcept nogil:
-    """A merge passes over damage that a range has deleted since. With Lsm.mutex."""
+    """Let merges try damaged runs again, since a range may have deleted the bad blocks by now. Needs Lsm.mutex."""
     cdef size_t i
     lsm.damage.code = OK
     for i in range(lsm.present.view.count):
@@ -165,7 +170,7 @@ cdef void job_pause(Lsm* lsm, uint64_t retries_wanted) noexcept nogil:
 
 
 cdef void job_run(Job* job) noexcept nogil:
-    """Until it is finished, has met damage, or the stores close. Called and left with Lsm.mutex."""
+    """Run steps until the job is finished, meets damage, or the stores close. Entered and left with Lsm.mutex."""
     cdef Lsm* lsm = job.lsm
     cdef uint64_t start_us = now_us()
     cdef uint64_t retries_wanted, clock_position
@@ -231,7 +236,7 @@ cdef void* compaction_main(void* argument) noexcept nogil:
 
 
 cdef void estimate_expired(Lsm* lsm) noexcept nogil:
-    """Compares the samples of each file with the clocks of their stores."""
+    """Estimate the expired bytes of each file, by comparing its samples with the clocks of their stores."""
     cdef Clock clock = Clock(UINT32_MAX, 0)
     cdef LsmSnapshot snapshot
     cdef ErrorDetail ignored
@@ -310,7 +315,7 @@ cdef void tick(Lsm* lsm) noexcept nogil:
 
 
 cdef void* sync_main(void* argument) noexcept nogil:
-    """Sleeps without a timer while runs hold everything."""
+    """Sync the log on request and at each tick. While the runs hold all writes, sleep without a timer."""
     cdef Lsm* lsm = <Lsm*>argument
     cdef uint64_t ticked_ms = now_ms()
     cdef uint64_t position, waited_ms

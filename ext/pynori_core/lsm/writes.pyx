@@ -1,7 +1,11 @@
 """The write path: throttling, the memory table, and the log.
 
-A batch goes to the memory table and to the pending piece of the log at once. A sync takes the whole piece, so callers
-who arrive while one is being written share the next.
+The log is written to the journal in *pieces*, each of which is a position followed by the entries after it. A batch
+is added to the memory table and to the pending piece in one step, so it is visible before it is durable. A sync
+writes the whole pending piece, and callers who arrive meanwhile share the next one (group commit).
+
+To *rotate* is to freeze the active memory table for a flush and begin a new one. The *pressure* says how far the
+background work is behind. At 0 writers run freely, above that they are delayed, and at LSM_PRESSURE_STALL they wait.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -113,7 +117,7 @@ cdef inline uint64_t piece_limit(const Lsm* lsm) noexcept nogil:
 
 
 cdef int piece_write(Lsm* lsm, ErrorDetail* error) noexcept nogil:
-    """With `sync_mutex`. A piece that has failed goes first."""
+    """Write the pending piece, or retry the one whose write has failed. The caller holds `sync_mutex`."""
     cdef int result
     if lsm.piece.size == 0:
         mutex_lock(&lsm.write_mutex)
@@ -183,7 +187,7 @@ cdef uint64_t lsm_durable(Lsm* lsm) noexcept nogil:
 
 cdef int piece_replay(void* context, const uint8_t* piece, uint64_t size, uint64_t* position,
                       ErrorDetail* error) noexcept nogil:
-    """A piece is the position before it and entries. Those that runs hold already are left out."""
+    """Apply a piece of the log during recovery, skipping the entries that the runs hold already."""
     cdef Lsm* lsm = <Lsm*>context
     cdef const uint8_t* end = piece + size
     cdef const uint8_t* source = piece + 8
@@ -213,14 +217,14 @@ cdef uint32_t lsm_pressure(Lsm* lsm) noexcept nogil:
 
 
 cdef uint64_t wait_begin(Lsm* lsm) noexcept nogil:
-    """With Lsm.mutex, before `wait_for_workers`. Work that has failed is tried again at once."""
+    """Have failed work retried at once, and return the count for `wait_for_workers`. Needs Lsm.mutex."""
     lsm.retries_wanted += 1
     condition_broadcast(&lsm.changed)
     return lsm.failure_count
 
 
 cdef int wait_for_workers(Lsm* lsm, uint64_t failure_count, ErrorDetail* error) noexcept nogil:
-    """One round of waiting, with Lsm.mutex. Gives up with the cause when their work has failed again."""
+    """Wait once for a change, with Lsm.mutex. If the workers have failed again, return their error instead."""
     if lsm.failure_count != failure_count:
         error[0] = lsm.last_failure
         return error.code
@@ -233,7 +237,7 @@ cdef int wait_for_workers(Lsm* lsm, uint64_t failure_count, ErrorDetail* error) 
 
 
 cdef int throttle(Lsm* lsm, uint64_t pressure, uint64_t size_bytes, ErrorDetail* error) noexcept nogil:
-    """The delay for each byte grows with the pressure, without bound towards the stall."""
+    """Delay a writer. The delay per byte grows with the pressure; at the stall, wait until the pressure falls."""
     cdef uint64_t start_us = now_us()
     cdef uint64_t failure_count, owed_ns
     cdef int result = OK
@@ -268,7 +272,7 @@ cdef int refuse_unwritable(Lsm* lsm, ErrorDetail* error) noexcept nogil:
 
 
 cdef int write_admit(Lsm* lsm, uint64_t size_bytes, int flags, ErrorDetail* error) noexcept nogil:
-    """For a writer who may wait. A full disk is found here, while the batch can still be refused."""
+    """Throttle a writer who may wait. For a synced write, detect a full disk while the batch can be refused."""
     cdef uint64_t pending_bytes = atomic_load64(&lsm.pending_bytes)
     cdef uint64_t pressure = lsm_pressure(lsm)
     cdef uint64_t limit = piece_limit(lsm)
