@@ -1,8 +1,14 @@
-"""All groups of one node in rounds: one frame for each peer, one batch and one sync.
+"""Runs all Raft groups of a node in rounds, with one frame for each peer, one batch and one sync per round.
 
-Calls, frames and syncs only change memory. At the end of that turn of the event loop `flush` sends the frames, and
-then starts the sync, so a leader and its followers write at the same time. Whatever is not steady (another term, a log
-that differs, a lost frame, a repeated call) goes to `control`, through `pynori.keyvalue.callbacks.Callbacks`.
+A new call, a received frame or a finished sync only changes memory. At the end of that turn of the event loop,
+`flush` sends the frames and then starts the sync, so a leader and its followers write at the same time. Every
+unusual event (another term, a log that differs, a lost frame, a repeated call) is handed to `control`, the Python
+side, which is a `pynori.keyvalue.callbacks.Callbacks`.
+
+A write is appended to the leader's log, and answered when it has been applied. A linearizable read notes the commit
+index, and waits until that is applied and a quorum has *confirmed* that the leader's term still holds. All reads of
+one round share a confirmation. A follower that forwards a read can *vouch* for the term, which counts as its
+confirmation.
 
 No group has a timer. Frames are numbered and echoed, so a loss shows as a gap, and both sides then repeat what is open.
 
@@ -67,7 +73,7 @@ cdef class Engine(Frames):
         return self.control.open_group(shard) if found is None else found
 
     def flush(self):
-        """The end of a turn."""
+        """End a turn of the event loop: deliver results, send entries and frames, write the batch and start a sync."""
         cdef Group group
         cdef Follower follower
         cdef Peer peer

@@ -1,7 +1,11 @@
-"""The logs and stores of all groups of a node, over one batch.
+"""Reads and writes the Raft logs and the state of all groups of a node, through one shared write batch.
 
-The stores of the engine are written and read without Python objects. Any other disk is called through its methods.
-Invariant: a batch that holds the changes of an entry also holds its group's applied index.
+`Files` is the base class of `Frames` and `Engine`. Changes collect in the batch until `settle` writes it, which
+makes them readable but not yet durable. A group's *progress* (applied index, times and size of its log) is added to
+the batch then, if `touch` has marked the group as dirty.
+
+If the disk is backed by `pynori_core.lsm`, it is written and read without Python objects. Any other disk is called
+through its Python methods.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
@@ -56,7 +60,7 @@ cdef class Files:
         self, uint32_t store, const uint8_t* key, size_t key_size, const uint8_t* head, size_t head_size,
         const uint8_t* rest, size_t rest_size,
     ) except -1:
-        """The value is `head` and `rest`."""
+        """Add a put to the batch. Its value is `head` followed by `rest`."""
         cdef uint8_t* value
         self.has_batch = True
         if self.batch is None:
@@ -126,7 +130,7 @@ cdef class Files:
         return 0
 
     cpdef int touch(self, Group group) except -1:
-        """The batch has changed. group: its progress is to be stored with it; may be None."""
+        """Schedule a write of the batch, together with the progress of `group` unless that is None."""
         self.has_batch = True
         if group is not None and not group.is_dirty:
             group.is_dirty = True

@@ -1,6 +1,11 @@
 """The fast path of the state machine of keys: puts without a condition or a TTL, and gets of such keys.
 
 It serves groups whose state is a `KeyState`, and leaves everything else to `pynori.keyvalue.machine`.
+
+A stored value begins with its version (the term and index of the entry that wrote it) and its expiry time. Its name
+in the store is the key behind one byte, which is `k` plus the state's `side`. A put with an idempotency key is also
+remembered under that key, in the current *generation* of such records. If the current or the previous generation has
+it already, the put may be a repetition, and is left to Python.
 """
 
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -27,7 +32,7 @@ cdef class KeyState:
 
 
 cdef int key_put(Files files, Group group, uint64_t index, bytes entry) except -1:
-    """Returns whether the entry has been applied."""
+    """Apply the entry if it is a plain put, and return True. Return False if Python must apply it."""
     cdef const uint8_t* head = bytes_of(entry)
     cdef const uint8_t* command = head + ENTRY_HEAD_SIZE
     cdef uint8_t name[REMEMBERED_HEAD_SIZE + NAME_SIZE_MAX]
@@ -65,7 +70,7 @@ cdef int key_put(Files files, Group group, uint64_t index, bytes entry) except -
 
 
 cdef bytes key_get(Files files, Group group, bytes query):
-    """The outcome, or None."""
+    """Return the encoded outcome of a plain get, or None if Python must answer the query."""
     cdef uint8_t name[NAME_SIZE_MAX]
     cdef const uint8_t* record
     cdef int code
@@ -112,7 +117,7 @@ cdef class Result:
 
 
 def result_of(bytes outcome not None):
-    """From status (0: found), term and index, which the time to live and the value follow if the outcome has them."""
+    """Decode an outcome: a status byte (0: found), then optionally term and index, time to live, and value."""
     cdef Result result = Result.__new__(Result)
     cdef const uint8_t* at = bytes_of(outcome)
     result.found = at[0] == 0

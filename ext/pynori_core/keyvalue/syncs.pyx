@@ -1,4 +1,9 @@
-"""Syncs of the stores that end with a wake-up of the event loop, and take the GIL nowhere."""
+"""Lets an event loop wait for a sync of the stores without blocking.
+
+`Syncs.start` names the position that must become durable. The thread that syncs calls `sync_ended`, which signals an
+eventfd without taking the GIL. The event loop watches that descriptor, and `take_failure` tells it whether the sync
+has failed.
+"""
 
 from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memset
