@@ -138,7 +138,7 @@ cdef void builder_note_offsets(Builder* builder) noexcept nogil:
 
 
 cdef void builder_index_block(Builder* builder) noexcept nogil:
-    """The first block has its whole first key, the others as much of it as tells it from the key before."""
+    """Index the current block under its shortest separator key. A file's first block gets its whole first key."""
     cdef const uint8_t* entries = builder.buffers[<int>BUFFER_BLOCK].data
     cdef Output* last = &builder.buffers[<int>BUFFER_LAST]
     cdef Key key = entry_key(entries)

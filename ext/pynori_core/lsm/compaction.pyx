@@ -10,6 +10,9 @@ interrupted merge leaves ordinary runs.
 
 A job also estimates the *garbage* of its output: the bytes of its deletions, and of the entries that it hides in
 older runs. For that it looks up one in every `stride` keys, on average, in the older runs.
+
+A large file that overlaps no other source or deleted range, and holds no deletions or expired entries, is *moved* to
+the output as it is.
 """
 
 from libc.stdint cimport UINT32_MAX, UINT64_MAX, uint64_t
@@ -170,7 +173,7 @@ cdef int step_add(Step* step, const Entry* entry, ErrorDetail* error) noexcept n
 
 
 cdef bint step_can_move(Step* step, const Source* top) noexcept nogil:
-    """Whether the entry begins a file that nothing else in the merge touches, and that has nothing to lose."""
+    """Return whether the file that this entry begins can join the output without being rewritten."""
     cdef const RunFile* file = top.run.files[top.file_index]
     cdef const Merge* merge = &step.merge
     cdef const Source* source

@@ -81,7 +81,7 @@ cdef size_t key_shared(Key a, Key b) noexcept nogil:
 
 
 cdef inline uint64_t key_head(Key key, size_t skip) noexcept nogil:
-    """Eight bytes after `skip` as a number. Keys that share `skip` bytes and differ in it are in its order."""
+    """Return the key's eight bytes after `skip` as a number, which orders keys that share the skipped bytes."""
     cdef uint64_t head = 0
     cdef size_t i
     if likely(skip + 8 <= key.size):

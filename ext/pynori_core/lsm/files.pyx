@@ -190,7 +190,7 @@ cdef inline int file_prepare(Lsm* lsm, RunFile* file, int flags, ErrorDetail* er
 
 
 cdef void file_read_ahead(const RunFile* file, int64_t number, int64_t blocks) noexcept nogil:
-    """So many blocks after the start of one, or before it. The system does not read ahead in run files by itself."""
+    """Prefetch `blocks` blocks from `number` on, or before it if negative. The system does not read ahead here."""
     cdef uint32_t start = file.index.offsets[max(number + min(blocks, 0), 0)]
     cdef uint32_t end = file.index.offsets[min(number + max(blocks, 1), <int64_t>file.record.blocks)]
     file.index.handle.disk.prefetch(file.index.handle, start, end - start)

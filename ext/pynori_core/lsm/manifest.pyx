@@ -141,7 +141,7 @@ cdef void manifest_mark(Lsm* lsm, const View* view) noexcept nogil:
 
 cdef int manifest_replace(Lsm* lsm, uint64_t first, size_t removed, Run** runs, size_t count, Memtable* flushed,
                           ErrorDetail* error) noexcept nogil:
-    """Puts runs in the place of `removed` ones from number `first` on, or on top. `flushed`: what they replace too."""
+    """Commit `runs` in place of `removed` runs from number `first` on (or as the newest), and of table `flushed`."""
     cdef View* view = view_new()
     cdef View* before
     cdef View* replaced = NULL

@@ -163,7 +163,7 @@ cdef uint64_t view_bytes(const View* view) noexcept nogil:
 
 
 cdef void pressure_update(Lsm* lsm) noexcept nogil:
-    """It rises with the runs above `runs_throttle`, and while a memory table fills its second half beside a flush."""
+    """Recompute the pressure from the runs above `runs_throttle`, and the active table's fill during a flush."""
     cdef const View* view = lsm.present.view
     cdef uint64_t depth = view_depth(view) + 1
     cdef uint64_t half = lsm.options.flush_bytes // 2

@@ -35,7 +35,7 @@ cdef enum:
 # Memory tables.
 
 cdef bint memtable_rotate(Lsm* lsm) noexcept nogil:
-    """Freezes the active one, if there is any. With `write_mutex`, while none is frozen. False: no memory."""
+    """Begin a new table and freeze the old. Needs `write_mutex`, and no frozen table yet. False: no memory."""
     cdef Memtable* table = memtable_new(lsm.options.flush_bytes)
     cdef View* view = view_new()
     cdef View* before
