@@ -1,6 +1,14 @@
-"""Conditions and computed fields over documents, run as programs.
+"""The interpreter for conditions and computed fields over documents.
 
-One extension module, its parts from the bottom up: a part uses those above it in this list.
+`pynori.expr` compiles an expression into a *program*, an array of nodes that refer to their operands by index.
+program.pyx validates it, evaluate.pyx computes its values, and run.pyx produces its entries. The functions follow
+those of C# and .NET.
+
+Most functions here take a `Work`, write their result to `out`, and return OK or an error code. The `Work` has the
+error's message, the arena from which values are allocated, and the *steps* that are left, which bound the time spent
+on one document. The .pxd file describes these structs.
+
+The files below are compiled as one extension module. Each uses those that are included before it.
 """
 
 include "dates.pyx"

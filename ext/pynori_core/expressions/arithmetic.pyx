@@ -1,4 +1,10 @@
-"""Compute with numbers, bits, times and texts."""
+"""The arithmetic and bitwise operators, for numbers, dates, time spans and strings.
+
+`value_arithmetic` chooses by the kinds of its operands. An integer result that overflows becomes a double. A decimal
+operand makes the result a decimal if 18 digits hold it. `+` with a string concatenates, unless the operands spell a
+time and a time span. Otherwise a null or missing operand makes the result null or missing. Times are counted in
+ticks of 100 nanoseconds.
+"""
 
 from libc.math cimport fabs, fmod
 from libc.stdint cimport INT64_MIN, int64_t, uint64_t
@@ -165,7 +171,7 @@ cdef inline bint adds_times(const FieldValue* left, const FieldValue* right) noe
 
 cdef int weekday_arithmetic(Work* work, int operation, FieldValue left, FieldValue right,
                             FieldValue* out) noexcept nogil:
-    """A weekday counts as its number. So many days before or after it are a weekday again."""
+    """Compute with weekdays as numbers. A weekday plus or minus an integer is a weekday again, if in range."""
     cdef bint moves = operation <= ARITHMETIC_SUBTRACT and right.kind == FIELD_INTEGER
     cdef int64_t number = 0
     cdef int code

@@ -1,4 +1,8 @@
-"""Cast values, and parse texts."""
+"""Casts between the kinds of values, which includes parsing numbers, dates and time spans from strings.
+
+`value_cast` passes null and missing through, and fails the evaluation for a value that it cannot convert. `try_cast`
+yields missing instead. Parsing does not depend on the locale.
+"""
 
 from libc.math cimport INFINITY, NAN, fabs, isnan
 from libc.stdint cimport int64_t, uint8_t
@@ -92,7 +96,7 @@ cdef int cast_number(Work* work, int type, const FieldValue* value, FieldValue* 
 
 
 cdef bint named_double(const FieldValue* text, FieldValue* out) noexcept nogil:
-    """Documents hold the doubles that JSON lacks by their names."""
+    """Parse "NaN", "Infinity" or "-Infinity", the strings by which documents hold doubles that JSON lacks."""
     if is_word(text, b"nan", 3):
         set_double(out, NAN)
     elif is_word(text, b"infinity", 8) or is_word(text, b"-infinity", 9):
@@ -120,7 +124,7 @@ cdef int number_of(Work* work, const FieldValue* value, FieldValue* out) noexcep
 
 
 cdef bint number_of_text(const uint8_t* given, size_t size, FieldValue* out) noexcept nogil:
-    """An integer or a decimal where one holds all digits, else a double. Spaces may stand around it."""
+    """Parse a number, as an integer or a decimal if all digits fit, else as a double. Outer spaces are ignored."""
     cdef char text[NUMBER_TEXT_MAX + 1]
     cdef char* end = NULL
     cdef int64_t mantissa = 0
@@ -168,7 +172,7 @@ cdef int cast_bool(Work* work, const FieldValue* value, FieldValue* out) noexcep
 
 
 cdef bint is_word(const FieldValue* text, const char* word, size_t size) noexcept nogil:
-    """In any case of ASCII letters."""
+    """Return whether the text equals the lower-case `word`, ignoring the case of ASCII letters."""
     cdef size_t index = 0
     while text.size == size and index < size and lower_character(text.text[index]) == <uint8_t>word[index]:
         index += 1
@@ -211,7 +215,7 @@ cdef int cast_date(Work* work, int type, const FieldValue* value, FieldValue* ou
 
 
 cdef bint invariant_moment(const FieldValue* value, Moment* moment) noexcept nogil:
-    """Of what ToString() writes: MM/dd/yyyy, then perhaps a time and an offset."""
+    """Parse a date as ToString() writes it: MM/dd/yyyy, optionally followed by a time and an offset."""
     cdef uint8_t iso[SPAN_TEXT_MAX]
     cdef size_t size = DAY_TEXT_SIZE
     cdef size_t index

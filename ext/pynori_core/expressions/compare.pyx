@@ -1,4 +1,12 @@
-"""Compare and hash values."""
+"""Equality, order and hashing of values.
+
+`value_order` returns a negative number, 0, a positive number, or INCOMPARABLE. Values are comparable within one
+*class* (see `order_class`): 0 is null and missing, 1 booleans, 2 numbers, time spans and weekdays, 3 dates, 4
+strings, 5 sequences and 6 everything else. Documents store times as strings, so a string that spells a time is
+compared as that time, with a time or with another such string.
+
+`value_sort_order` never fails: it orders incomparable values by their class.
+"""
 
 from libc.math cimport fabs, isnan
 from libc.stdint cimport int64_t
@@ -59,7 +67,7 @@ cdef int folded_order(const FieldValue* left, const FieldValue* right) noexcept 
 
 
 cdef inline uint32_t order_class(const FieldValue* value) noexcept nogil:
-    """Values of one class can be compared."""
+    """Return the value's class, as listed at the top of this file."""
     if value.kind <= FIELD_NULL:
         return 0
     if value.kind <= FIELD_TRUE:
@@ -135,7 +143,7 @@ cdef inline bint time_of_text(const FieldValue* text, FieldValue* out) noexcept 
 
 
 cdef bint text_beside(const FieldValue* text, const FieldValue* other, FieldValue* out) noexcept nogil:
-    """The integer that a text stands for beside a date, a weekday, a time span or a number of ticks."""
+    """Parse `text` as the kind of `other` (a date, weekday or time span), into an integer to compare with it."""
     cdef int64_t number = 0
     cdef bint utc = False
     cdef bint found

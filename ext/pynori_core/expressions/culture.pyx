@@ -2,6 +2,9 @@
 
 This is the root order of Unicode for punctuation, digits, and Latin, Greek and Cyrillic letters. Other symbols come
 before the digits and other letters after these, each by its code.
+
+`culture_key` turns a string into a sort key that can be compared bytewise. The key has three *levels*, one after the
+other: the *rank* of each base letter, then the accents, then the case of each letter.
 """
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t
@@ -78,7 +81,7 @@ cdef void write_weights(Writing* out, unsigned int given, int level) noexcept no
 
 
 cdef uint32_t rank_of(unsigned int c) noexcept nogil:
-    """0: the character does not count."""
+    """Return the character's rank on the first level, or 0 if the order ignores it."""
     cdef const char* found = strchr(PUNCTUATION, <int>c) if 0 < c < 0x80 else NULL
     if found != NULL:
         return <uint32_t>(found - PUNCTUATION) + 1

@@ -1,4 +1,11 @@
-"""Count days; read and write."""
+"""Calendar arithmetic, and the parsing of ISO dates and the parsing and formatting of time spans.
+
+As in .NET, time is counted in *ticks* of 100 nanoseconds, and dates count from 0001-01-01 in the Gregorian calendar.
+A `Moment` is the reading of a local clock in ticks, with its offset from UTC and the kind of its zone.
+
+The conversions between days and dates count in *eras* of 400 years (146,097 days), with years that begin on 1 March.
+The constant 306 is the number of days from 1 March to 1 January.
+"""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
@@ -68,7 +75,7 @@ cdef inline bint read_digits(const uint8_t* text, int count, int64_t* number) no
 
 
 cdef bint read_fraction(const uint8_t* text, size_t size, size_t* at, int64_t* ticks) noexcept nogil:
-    """Digits behind the point: the first seven count."""
+    """Read one to nine fractional digits of a second as ticks. Digits after the seventh are dropped."""
     cdef int64_t fraction = 0
     cdef int digits = 0
     while at[0] < size and c'0' <= text[at[0]] <= c'9':
@@ -194,7 +201,7 @@ cdef bint span_parse(const uint8_t* text, size_t size, int64_t* ticks) noexcept 
 
 
 cdef int span_format(int64_t ticks, char* text) noexcept nogil:
-    """[-][d.]hh:mm:ss[.fffffff]; the size."""
+    """Write a time span as [-][d.]hh:mm:ss[.fffffff], and return the size of the text."""
     cdef uint64_t rest = <uint64_t>ticks if ticks >= 0 else <uint64_t>0 - <uint64_t>ticks
     cdef uint64_t fraction = rest % TICKS_PER_SECOND
     cdef uint64_t seconds = rest // TICKS_PER_SECOND

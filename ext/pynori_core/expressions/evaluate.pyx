@@ -1,4 +1,14 @@
-"""Evaluate the nodes that are values."""
+"""Computes the value of a program's node, by recursion over its operands.
+
+`evaluate` dispatches on the node's operation, and counts one step for it. A node's fields `a`, `b` and `c` hold its
+operands, whose meaning for each operation the table in program.pyx gives. The later sections load other documents,
+and run the LINQ methods that take a lambda, by binding each item to a variable and evaluating the body.
+
+A document is a FIELD_OBJECT value whose `text` and `size` hold its id, and whose `integer` is the time of its last
+change. Its metadata is the same with `number` set to 1. A *mark* wraps a value with an instruction for the index: a
+boost, a point, a shape, a field name or options. A *reference* records the id of a document that the program asked
+for.
+"""
 
 from libc.string cimport memcmp, memcpy, memset
 
@@ -134,7 +144,7 @@ cdef int member_of(Evaluation* e, const FieldValue* source, const TextPlace* nam
 
 cdef int document_member(Evaluation* e, const FieldValue* source, const uint8_t* name, size_t name_size, int property,
                          FieldValue* out) noexcept nogil:
-    """What a document, or its metadata, has beside what is stored in it."""
+    """Look up a member that a document or its metadata has without storing it, such as the id."""
     cdef FieldValue ticks
     set_missing(out)
     if source.number == 0:
@@ -153,7 +163,7 @@ cdef int document_member(Evaluation* e, const FieldValue* source, const uint8_t*
 
 
 cdef void metadata_of(const FieldValue* document, FieldValue* out) noexcept nogil:
-    """The stored @metadata, or an empty object, that knows which document's it is."""
+    """Return the document's @metadata, or an empty object, tagged with the document's id and time of change."""
     cdef BlittableValue found
     found = document.blittable
     if blittable_get(&document.blittable, b"@metadata", 9, &found) != OK or found.type != BLITTABLE_OBJECT:
@@ -275,7 +285,7 @@ cdef inline bint order_holds(uint32_t kind, const FieldValue* left, int order) n
 
 cdef int compare_terms(Evaluation* e, const Node* node, const FieldValue* left, const FieldValue* right,
                        FieldValue* out) noexcept nogil:
-    """Whether the left value, or an item of it, has this order; unequal: whether there are values and none is equal."""
+    """Test whether the left value, or any item of it, satisfies the comparison. `!=` needs a value, and none equal."""
     cdef FieldValue values
     cdef size_t index
     cdef uint32_t flags = node.flags
@@ -318,7 +328,7 @@ cdef int evaluate_arithmetic(Evaluation* e, const Node* node, FieldValue* out) n
 
 cdef int typed_arithmetic(Work* work, int operation, FieldValue* left, FieldValue* right,
                           FieldValue* out) noexcept nogil:
-    """`+` with a string joins; else characters are their codes."""
+    """Apply an operator as typed C# does: `+` with a string concatenates, and otherwise characters are numbers."""
     cdef Writing joined = writing_open(work)
     if operation == ARITHMETIC_ADD and not adds_times(left, right) and (
             (left.kind == FIELD_STRING and not is_character(left))
@@ -748,7 +758,7 @@ cdef int sequence_count(Evaluation* e, Loop* loop, FieldValue* out) noexcept nog
 
 
 cdef int sequence_aggregate(Evaluation* e, Loop* loop, FieldValue* out) noexcept nogil:
-    """Sum, Min, Max and Average, which all pass over nothing."""
+    """Compute Sum, Min, Max or Average, skipping null and missing items."""
     cdef FieldValue value
     cdef FieldValue best
     cdef int64_t ticks = 0

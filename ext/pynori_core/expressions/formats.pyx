@@ -1,4 +1,12 @@
-"""Write dates, time spans and numbers by the format strings of .NET, in the invariant culture."""
+"""Write dates, time spans and numbers by the format strings of .NET, in the invariant culture.
+
+`write_formatted` is the entry point. A *standard* format is a single letter, for numbers with an optional precision.
+Any other is a *custom* format, which is interpreted character by character. Numbers are first converted to decimal
+`Digits`, and rounded in that form.
+
+Output goes to a `Writing`, a text that grows in the evaluation's arena. It keeps its first failure and ignores later
+writes, so callers need only check the result of `writing_close`. A `Pattern` is a borrowed span of text.
+"""
 
 from libc.math cimport fabs, isfinite
 from libc.stdint cimport int64_t, uint8_t, uint64_t
@@ -96,7 +104,7 @@ cdef void write_repeated(Writing* out, const void* data, size_t size, int64_t co
 
 
 cdef void write_integer(Writing* out, int64_t number, int64_t width) noexcept nogil:
-    """Without its sign, with zeros up to the width."""
+    """Write the magnitude of a number, padded with leading zeros to `width` digits."""
     cdef char digits[NUMBER_TEXT_MAX]
     cdef int size = snprintf(digits, sizeof(digits), b"%llu", <unsigned long long>magnitude(number))
     write_repeated(out, b"0", 1, width - size)
@@ -126,7 +134,7 @@ cdef size_t literal_end(Pattern pattern, size_t at) noexcept nogil:
 
 
 cdef size_t write_literal(Writing* out, Pattern pattern, size_t at) noexcept nogil:
-    """Returns where the pattern goes on."""
+    """Write the literal byte, escape or quoted text at `at`, and return the position after it."""
     cdef size_t end = literal_end(pattern, at)
     if end > pattern.size:
         writing_fail(out, b"the format ends within quotes or an escape")
@@ -324,7 +332,7 @@ cdef struct Digits:                # 0.text times ten to the power of `point`
 
 
 cdef void digits_of(const FieldValue* value, int precision, Digits* digits) noexcept nogil:
-    """precision: how many digits of a double count."""
+    """Convert a number to decimal digits. A double is rounded to `precision` significant digits."""
     cdef int index, point_size
     digits.is_double = value.kind == FIELD_DOUBLE
     digits.negative = value_number(value) < 0
@@ -342,7 +350,7 @@ cdef void digits_of(const FieldValue* value, int precision, Digits* digits) noex
 
 
 cdef void digits_round(Digits* digits, int kept, bint to_even) noexcept nogil:
-    """Keep so many leading digits."""
+    """Round to `kept` leading digits. A tie goes to the even digit if `to_even`, else away from zero."""
     cdef bint up = digit_at(digits, kept) >= c'5'
     if to_even and kept + 1 == digits.count and digit_at(digits, kept) == c'5':
         up = digit_at(digits, kept - 1) & 1
@@ -433,7 +441,7 @@ cdef struct Layout:                # of a custom format of numbers
 
 
 cdef bint layout_of(Pattern pattern, Layout* layout) noexcept nogil:
-    """False for sections and exponents."""
+    """Analyse a custom number format. Return False if it has sections or an exponent, which are not supported."""
     cdef size_t at = 0
     cdef int commas = 0
     cdef bint behind = False

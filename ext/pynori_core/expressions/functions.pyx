@@ -1,4 +1,8 @@
-"""Hand a call or a property to the part that knows its kind of value."""
+"""Dispatches calls of built-in functions, and reads of built-in properties, to the files that implement them.
+
+The arguments have been evaluated already. The dispatch tests ranges of function numbers, so it depends on the order
+of FunctionKind in the .pxd file. Most methods of a null or missing value return that value instead of failing.
+"""
 
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.stdio cimport snprintf
@@ -114,7 +118,7 @@ cdef int call_other(Work* work, int function, uint32_t flags, const FieldValue* 
 
 
 cdef int guid_of(Work* work, const FieldValue* input, FieldValue* out) noexcept nogil:
-    """A hash of the document, or of a reduce's first row, and of how far the evaluation has come."""
+    """Make a repeatable GUID by hashing the document (or a reduce's first row) and the evaluation's progress."""
     cdef char text[40]
     cdef uint64_t seed = work.steps_left << 32 | work.position
     cdef uint64_t low = 0, high = 0

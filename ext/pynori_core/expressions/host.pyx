@@ -63,7 +63,7 @@ cdef int host_run(Work* work, const FieldValue* arguments, size_t count, FieldVa
 
 
 cdef object host_argument(Work* work, const FieldValue* value):
-    """An int, bytes for a sequence, and a string for anything else."""
+    """Convert a value for Python: an integer to int, a sequence to bytes, and anything else to str."""
     cdef const uint8_t* text = NULL
     cdef size_t size = 0
     if value.kind == FIELD_INTEGER:
@@ -152,5 +152,5 @@ cdef const char* category_name(unsigned int c) noexcept nogil:
 
 
 cdef const char* look_up_category(unsigned int c) noexcept with gil:
-    """UNICODE_CATEGORIES keeps the name alive."""
+    """Return the name of a character's category. The pointer stays valid, as UNICODE_CATEGORIES owns the bytes."""
     return PyBytes_AS_STRING(UNICODE_CATEGORIES[category(chr(c))])

@@ -1,4 +1,10 @@
-"""Combine sequences, look into them, and make dictionaries of them."""
+"""The functions of sequences that take no lambda (Distinct, Take, Union, Contains and so on), and dictionaries.
+
+The *terms* of a value are its items, with nested arrays flattened and missing values left out. A single value is its
+own only term. An `ItemSet` is the hash set behind the set operations. A dictionary is a list of key and value pairs
+that is searched linearly; a *lookup* is a dictionary whose items are groups. All results are allocated in the
+evaluation's arena.
+"""
 
 from libc.stdint cimport INT64_MAX, int64_t, uint8_t, uint64_t
 from libc.string cimport memcpy, memset
@@ -78,7 +84,7 @@ cdef int flattened(Work* work, const FieldValue* value, bint keeps_missing, Fiel
 
 
 cdef int list_of(Work* work, const FieldValue* source, FieldValue* out) noexcept nogil:
-    """A list of the items that may be changed."""
+    """Copy the items of a sequence into a new list, which the caller may change."""
     cdef Walk walk
     cdef FieldValue* items
     cdef size_t index
@@ -236,7 +242,7 @@ cdef int call_sequence(Work* work, int function, const FieldValue* arguments, si
 
 cdef int call_membership(Work* work, int function, uint32_t flags, const FieldValue* arguments, size_t count,
                          FieldValue* out) noexcept nogil:
-    """In: one candidate equals; all in: each does."""
+    """Test whether any (`in`) or all (`all_in`) of the later arguments are among the terms of the first."""
     cdef FieldValue values
     cdef FieldValue candidates
     cdef size_t index
@@ -318,7 +324,7 @@ cdef struct Visited:               # all zero at first
 
 
 cdef int visit_all(Work* work, Visited* visited, const FieldValue* found) noexcept nogil:
-    """Add a value, or the items of a sequence, but for null and what is there already."""
+    """Add a value, or each item of a sequence, unless it is null or has been visited already."""
     cdef FieldValue flat
     cdef FieldValue identity
     cdef const FieldValue* item
@@ -396,7 +402,7 @@ cdef int dictionary_of(Work* work, const FieldValue* pairs, FieldValue* out) noe
 
 
 cdef int lookup_of(Work* work, const FieldValue* groups, FieldValue* out) noexcept nogil:
-    """A group has its key and its items where an entry has its key and its value."""
+    """Turn a list of groups into a dictionary. This works because a group has the same layout as an entry."""
     cdef size_t index
     cdef int code = list_of(work, groups, out)
     if code != OK:

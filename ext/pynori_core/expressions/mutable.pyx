@@ -2,6 +2,10 @@
 
 A VALUE_MUTABLE points to a Mutable in the arena, so all its copies are one collection. Functions that only read see its
 contents as a plain list, dictionary or string. Memory that a reader may still look at is never given to another use.
+
+The items of a set or dictionary stay in the order of their insertion. A parallel array holds their keys, in lower
+case if case is ignored, and an `ItemSet` (see lists.pyx) maps a key to its position. *Helper methods* are the
+routines of routines.pyx.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint64_t
@@ -17,7 +21,7 @@ cdef enum MutableKind:
     MUTABLE_TEXT = 3
 
 cdef struct Mutable:
-    FieldValue contents            # first: `contents_of` knows no more
+    FieldValue contents            # must come first, because `contents_of` reads it by a cast
     int64_t kind                   # MutableKind
     size_t capacity                # in items, of a text in bytes
     bint ignores_case              # these three: of a set or a dictionary
@@ -130,7 +134,7 @@ cdef int keys_enter(Work* work, Mutable* mutable) noexcept nogil:
 
 
 cdef int key_find(Work* work, Mutable* mutable, FieldValue* key, int64_t* position, uint64_t* place) noexcept nogil:
-    """The position of a key, or -1 and its place in the set. The key becomes what is kept of it."""
+    """Find a key's position, or -1 and its free slot in `place`. If case is ignored, `key` is lowered in place."""
     cdef int code = count_steps(work, 1 + key.size // 64 if key.kind == FIELD_STRING else 1)
     if code == OK and mutable.ignores_case and key.kind == FIELD_STRING:
         code = text_case(work, key.text, key.size, False, key)
@@ -139,7 +143,7 @@ cdef int key_find(Work* work, Mutable* mutable, FieldValue* key, int64_t* positi
 
 
 cdef int mutable_look_up(Work* work, Mutable* mutable, FieldValue key, FieldValue* out) noexcept nogil:
-    """As look_up, for one with keys. The value of a key in a set is the item."""
+    """Look up a key in a mutable set or dictionary, as `look_up` does. In a set, the result is the item itself."""
     cdef int64_t position = -1
     cdef uint64_t place = 0
     cdef int code = key_find(work, mutable, &key, &position, &place)
@@ -215,7 +219,7 @@ cdef int set_item(Work* work, const FieldValue* arguments) noexcept nogil:
 
 cdef int mutable_remove(Work* work, Mutable* mutable, const FieldValue* given, bint by_position,
                         FieldValue* out) noexcept nogil:
-    """Gives whether an item was removed."""
+    """Remove an item by value or by position, and set `out` to whether there was one."""
     cdef FieldValue sought[2]
     cdef FieldValue* items = list_items(&mutable.contents)
     cdef int64_t position = -1

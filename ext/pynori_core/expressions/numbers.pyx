@@ -1,4 +1,7 @@
-"""Functions of numbers."""
+"""The mathematical functions of expressions: minimum, maximum, absolute value, rounding, and those of libm.
+
+CALL_ROUND rounds a tie to the even neighbour, and CALL_ROUND_AWAY away from zero. Both round decimals exactly.
+"""
 
 from libc.math cimport (
     acos, asin, atan2, cbrt, ceil, cos, cosh, exp, fabs, floor, log, log2, log10, nearbyint, pow, round as round_away,
@@ -47,7 +50,7 @@ cdef void set_rounded(FieldValue* out, int function, const FieldValue* value, do
     elif fabs(number * scale) < 4503599627370496.0:
         set_double(out, (nearbyint(number * scale) if function == CALL_ROUND else round_away(number * scale)) / scale)
     else:
-        set_double(out, number)    # arithmetic with what has no digits left to round would only lose some
+        set_double(out, number)    # it has no digits to round there, and scaling would lose precision
 
 
 cdef int64_t rounded_quotient(int64_t number, int64_t divisor, bint to_even) noexcept nogil:

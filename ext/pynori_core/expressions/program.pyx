@@ -1,4 +1,12 @@
-"""Check a program's bytes; run programs from Python."""
+"""`Program`: validates the bytes of a compiled program, and runs it for Python callers.
+
+The bytes are a header, the nodes, the *words* (lists of operands) and the texts. The evaluator trusts every index in
+them, so `Check` verifies each node once, when the program is created.
+
+A node is either a value or a *stage* (let, filter, each, output). A program whose root is a stage is a *map*, and
+produces entries. Any other yields one value. Runs release the GIL, and their results are converted to Python objects
+afterwards. A program keeps one idle `Evaluation`, so that the next run can reuse its memory.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_FromStringAndSize
@@ -105,7 +113,7 @@ cdef class Check:
         return self.numbers(index, node)
 
     cdef int numbers(self, uint32_t index, const Node* node) except -1:
-        """What stands in `number` and `flags`."""
+        """Check the node's `number` and `flags`, whose meaning depends on its operation."""
         cdef uint32_t operation = node.operation
         cdef uint32_t binds = 0
         if operation == OP_VARIABLE and node.number >= self.header.variables:
@@ -144,7 +152,7 @@ cdef class Check:
 
 
 cdef int read_code(Program program) except -1:
-    """Where the parts of the bytes are; they fill them exactly."""
+    """Check the header, and locate the program's sections, which must fill its bytes exactly."""
     cdef const uint8_t* data = program.data
     cdef uint64_t size = <uint64_t>len(program.data)
     cdef const ProgramHeader* header = <const ProgramHeader*>data
@@ -314,7 +322,7 @@ cdef enum:
 
 
 cdef bytes input_list(list source, FieldValue* out):
-    """Several documents, as a reduce takes them: the bytes that hold their values, to be kept until the run ends."""
+    """Make a list of documents for a reduce. The caller must keep the returned bytes until the run ends."""
     cdef bytes held = PyBytes_FromStringAndSize(NULL, len(source) * <Py_ssize_t>sizeof(FieldValue))
     cdef FieldValue* items = <FieldValue*><char*>held
     cdef BlittableValue view
@@ -408,7 +416,7 @@ cdef object python_value(Evaluation* evaluation, const FieldValue* value):
 
 
 cdef object python_marked(Evaluation* evaluation, const FieldValue* value, int depth):
-    """depth: of marks and of lists within them, whose items may be marked again."""
+    """Convert a value to Python. `depth` counts the marks, and the lists within them, that enclose it."""
     cdef const MarkedValue* marked
     cdef FieldValue built
     cdef FieldValue within

@@ -2,6 +2,11 @@
 
 `pynori.expr.regex` compiles a pattern into a string, and describes it. Any string may come as such code, so each word
 is checked when it is read. A match, and each of its groups, is the string that it has matched, with a Capture.
+
+The code is a header followed by instructions for a small machine, with numbers encoded as *words* of four printable
+bytes. Its registers hold positions in the *subject*, the string that is searched. One stack holds both the
+alternatives that are still to be tried and the old values of registers, so backtracking restores the registers on
+its way.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
@@ -93,7 +98,7 @@ cdef int call_regex(Work* work, int function, const FieldValue* arguments, Field
 
 
 cdef size_t behind_match(const FieldValue* match) noexcept nogil:
-    """Where the search goes on: after an empty match one character later, after none beyond the end."""
+    """Return where the next search starts: one character further after an empty match, past the end after none."""
     cdef const Capture* capture = capture_of(match)
     cdef size_t at = <size_t>capture.start + match.size
     if capture.start == UNSET or (match.size == 0 and at == capture.subject.size):
@@ -352,7 +357,7 @@ cdef int match_result(Work* work, const FieldValue* match, const FieldValue* rep
 
 
 cdef bint substitute(Writing* out, const FieldValue* match, const FieldValue* replacement, size_t* at) noexcept nogil:
-    """Write what follows a dollar, and move behind it."""
+    """Write the substitution that follows a `$`, and advance past it. Return False if there is none."""
     cdef const Capture* capture = capture_of(match)
     cdef const FieldValue* group
     cdef size_t start = <size_t>max(0, capture.start)

@@ -1,7 +1,11 @@
 """Evaluate statements, and calls of the routines that hold them.
 
-A statement is a value that nobody looks at. A jump travels up as a failure does, with `Evaluation.jump` set, until the
-label of that number takes it. Each call has variables of its own, in a frame that is used again afterwards.
+A *routine* is a compiled helper method. A statement is evaluated like any other node, and its value is ignored. A
+jump unwinds like an error, but with `Evaluation.jump` set, until the label with that number catches it. That is also
+the only way out of a loop.
+
+Each call has its own variables, in a *frame* that later calls reuse. The result of a call with INVOKE_ONCE is
+remembered for the rest of the run.
 """
 
 from libc.string cimport memcpy, memset
@@ -65,7 +69,7 @@ cdef int evaluate_invoke(Evaluation* e, const Node* node, FieldValue* out) noexc
 
 
 cdef FieldValue* frame_take(Evaluation* e) noexcept nogil:
-    """A spare one has the next spare one in the `text` of its first value."""
+    """Take a spare frame, or allocate one. Spare frames are linked through the `text` of their first value."""
     cdef FieldValue* frame = e.spare_frames
     if frame != NULL:
         e.spare_frames = list_items(frame)

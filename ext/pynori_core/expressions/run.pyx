@@ -1,4 +1,13 @@
-"""Run stages; give entries out, or build them as documents."""
+"""Runs a program over one input, and delivers the entries that it produces.
+
+A map is a chain of *stages*: `let` binds a variable, `filter` ends the chain unless its condition holds, `each` runs
+the rest of the chain for every item of a sequence, and `output` produces one *entry*, a set of named fields. If the
+caller has given a *sink*, the values of each field are passed to its callbacks. Otherwise each entry is built as a
+blittable document.
+
+An `Evaluation` can be used for many runs. Each run resets its arena, which invalidates the results of the previous
+one.
+"""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint32_t
@@ -119,7 +128,7 @@ cdef inline int emitted_form(Evaluation* e, const FieldValue* value, FieldValue*
 
 
 cdef inline int count_nested(Work* work, int depth) noexcept nogil:
-    """Bounds a walk through a value, which may hold another one many times over."""
+    """Count a step and check the depth. Values can share parts, so a walk may be far longer than their size."""
     if depth > EMIT_DEPTH_MAX:
         return work_fail(work, b"the values of one field are nested too deeply")
     return count_steps(work, 1)
@@ -351,8 +360,8 @@ cdef void begin_run(Evaluation* e, const FieldValue* input, const FieldValue* pa
     e.spare_frames = NULL
     e.remembered = NULL
     e.snapshot = snapshot
-    # A compiled program binds before it reads, but bytes that only look like one may read what a run before has bound,
-    # to a document that is gone.
+    # Clear the variables. A malformed program could read one before binding it, and so reach a document of an
+    # earlier run, which has been freed.
     memset(e.variables, 0, e.code.header.variables * sizeof(FieldValue))
     e.variables[VARIABLE_INPUT] = input[0]
     if parameters != NULL:

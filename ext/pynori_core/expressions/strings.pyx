@@ -1,4 +1,9 @@
-"""Functions of strings. Positions count UTF-16 units."""
+"""The string functions of expressions: Substring, IndexOf, Trim, Split, Replace, Join, Format and others.
+
+Strings are stored as UTF-8, but positions and lengths count UTF-16 code *units*, as in .NET. `units_of` and
+`offset_of` convert between bytes and units. A result that is a part of its input points into it; new strings are
+built with a `Writing` (see formats.pyx).
+"""
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t
 from libc.string cimport memcmp
@@ -52,7 +57,7 @@ cdef int call_text(Work* work, int function, uint32_t flags, const FieldValue* a
 # ---- parts
 
 cdef size_t offset_of(const uint8_t* text, size_t size, int64_t units) noexcept nogil:
-    """Where so many units end; half of a pair is taken as all of it."""
+    """Return the byte offset after `units` UTF-16 units. Half of a surrogate pair counts as the whole character."""
     cdef size_t at = 0
     while at < size and units > 0:
         units -= 2 if text[at] >= 0xF0 else 1
@@ -176,7 +181,7 @@ cdef int separators_of(Work* work, const FieldValue* arguments, size_t count, Fi
 
 
 cdef size_t separator_size(const uint8_t* text, size_t size, const FieldValue* separators) noexcept nogil:
-    """Of the separator that a text begins with; 0 for none. Where no separators are given, white space separates."""
+    """Return the size of the separator at the start of `text`, or 0. Without separators, white space is one."""
     cdef const FieldValue* separator
     cdef size_t index = 0
     cdef unsigned int c
@@ -338,7 +343,7 @@ cdef int items_of(Work* work, const FieldValue* arguments, size_t count, Walk* w
 
 cdef int join(Work* work, const FieldValue* separator, const FieldValue* arguments, size_t count,
               FieldValue* out) noexcept nogil:
-    """separator: may be NULL."""
+    """Concatenate the items as text, with `separator` between them unless it is NULL."""
     cdef Writing made = writing_open(work)
     cdef FieldValue item
     cdef Walk walk

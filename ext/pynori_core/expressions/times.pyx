@@ -1,4 +1,8 @@
-"""Functions and properties of dates and time spans. The parts of a moment are those of the clock in its zone."""
+"""The functions and properties of dates and time spans, such as AddDays, Year and TotalHours.
+
+Times are counted in ticks; see dates.pyx. The parts of a date (its year, hour and so on) are those of the local
+clock in its own zone, not of UTC. A property that the value does not have is missing.
+"""
 
 from libc.stdint cimport int64_t, uint8_t
 from libc.string cimport memset
@@ -64,7 +68,7 @@ cdef int date_of_ticks(Work* work, const FieldValue* ticks, const FieldValue* zo
 
 
 cdef int add_months(Work* work, Moment moment, const FieldValue* count, int64_t unit, FieldValue* out) noexcept nogil:
-    """The same day of another month, or that month's last day."""
+    """Add `count` times `unit` months. If the new month is too short for the day, use its last day."""
     cdef int64_t number = date_part(moment.clock, PART_YEAR) * 12 + date_part(moment.clock, PART_MONTH) - 1
     cdef int64_t day
     if count.kind != FIELD_INTEGER:

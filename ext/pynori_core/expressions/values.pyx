@@ -1,4 +1,14 @@
-"""Read values as numbers, times, texts and sequences."""
+"""The basic operations on a `FieldValue`: reading it as a number, time, text or sequence, and reporting errors.
+
+A value has a `kind`, which decides what its other fields mean. A decimal has its mantissa in `integer` and its scale
+in `size`. A date has its UTC ticks in `integer`, its offset in `number` and its kind of zone in `size`. A time span
+has its ticks in `integer`, and a nonzero `size` if it is a time of day. A character is a string whose `integer` is
+1.
+
+Documents store times as strings, so the `value_*` readers of times also accept a string that spells one. A `Walk`
+gives access by index to the items of any sequence: an array, a list, the members of an object, or the characters of
+a string.
+"""
 
 from libc.math cimport fabs, isnan
 from libc.stdio cimport snprintf
@@ -176,7 +186,7 @@ cdef bint as_decimal(const FieldValue* value, int64_t* mantissa, int* scale) noe
 
 
 cdef bint to_decimal(const FieldValue* value, int64_t* mantissa, int* scale) noexcept nogil:
-    """As as_decimal, and doubles by their 15 leading digits, as a cast takes them: beside a decimal they become one."""
+    """Like `as_decimal`, but also convert a double, by its 15 leading digits, as a cast to decimal does."""
     if as_decimal(value, mantissa, scale):
         return True
     return value.kind == FIELD_DOUBLE and double_as_decimal(value.number, mantissa, scale)
@@ -240,7 +250,7 @@ cdef bint value_date(const FieldValue* value, int64_t* ticks, bint* utc) noexcep
 
 
 cdef bint value_moment(const FieldValue* value, Moment* moment) noexcept nogil:
-    """Of a date, or of any ISO text."""
+    """Read a date, or a string in ISO format, as a Moment. Return False for anything else."""
     if value.kind == VALUE_DATE:
         moment.offset = <int64_t>value.number
         moment.clock = value.integer + moment.offset
@@ -263,12 +273,12 @@ cdef int no_such_year(Work* work) noexcept nogil:
 
 
 cdef inline bint may_spell_time(const FieldValue* value) noexcept nogil:
-    """Rules out most texts at a glance."""
+    """Test cheaply whether the value could be a string that spells a date or a time span."""
     return value.kind == FIELD_STRING and value.size >= SPAN_TEXT_MIN and c'-' <= value.text[0] <= c'9'
 
 
 cdef bint value_span(const FieldValue* value, int64_t* ticks) noexcept nogil:
-    """Of a time span, or of its text with seconds."""
+    """Read the ticks of a time span, or of a string that spells one with seconds. Return False for anything else."""
     cdef size_t index
     cdef int colons = 0
     if value.kind == VALUE_SPAN:
@@ -282,7 +292,7 @@ cdef bint value_span(const FieldValue* value, int64_t* ticks) noexcept nogil:
 
 
 cdef bint value_weekday(const FieldValue* value, int64_t* number) noexcept nogil:
-    """Of a weekday, or of its name."""
+    """Read the number of a weekday, or of a string with its name. Return False for anything else."""
     cdef int day
     if value.kind == VALUE_WEEKDAY:
         number[0] = value.integer
@@ -296,7 +306,7 @@ cdef bint value_weekday(const FieldValue* value, int64_t* number) noexcept nogil
 
 
 cdef void set_weekday(FieldValue* out, int64_t number) noexcept nogil:
-    """A number that no day has stays a number."""
+    """Set `out` to the weekday with this number, or to a plain integer if it is outside 0 to 6."""
     set_integer(out, number)
     if 0 <= number < 7:
         out.kind = VALUE_WEEKDAY
@@ -305,7 +315,7 @@ cdef void set_weekday(FieldValue* out, int64_t number) noexcept nogil:
 # ---- characters
 
 cdef inline unsigned int next_character(const uint8_t* text, size_t size, size_t* at) noexcept nogil:
-    """One character of valid UTF-8, moving on."""
+    """Decode the character of valid UTF-8 at `at`, and advance `at` past it."""
     if text[at[0]] >= 0x80:
         return next_wide_character(text, size, at)
     at[0] += 1
