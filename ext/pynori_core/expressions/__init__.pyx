@@ -6,7 +6,7 @@ those of C# and .NET.
 
 Most functions here take a `Work`, write their result to `out`, and return OK or an error code. The `Work` has the
 error's message, the arena from which values are allocated, and the *steps* that are left, which bound the time spent
-on one document. The .pxd file describes these structs.
+on one document. The .pxd files describe these structs.
 
 The files below are compiled as one extension module. Each uses those that are included before it.
 """

@@ -1,7 +1,7 @@
 """Dispatches calls of built-in functions, and reads of built-in properties, to the files that implement them.
 
 The arguments have been evaluated already. The dispatch tests ranges of function numbers, so it depends on the order
-of FunctionKind in the .pxd file. Most methods of a null or missing value return that value instead of failing.
+of FunctionKind in kinds.pxd. Most methods of a null or missing value return that value instead of failing.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint64_t

@@ -1,6 +1,6 @@
 """Tables that map the names of built-in functions and properties to the numbers that programs use for them.
 
-The numbers must agree with the enums in the .pxd file. The assertion at the end checks only their count.
+The numbers must agree with the enums in kinds.pxd. The assertion at the end checks only their count.
 """
 
 # THE table of functions, in the order of FunctionKind: name, fewest and most arguments.
