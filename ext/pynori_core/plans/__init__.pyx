@@ -1,5 +1,10 @@
 """Native query plans: a tree of conditions is bound to values, matched, ordered and written as JSON, without the GIL.
 
+A *plan* holds the conditions and the order of a query, with *slots* in place of its values. It is *bound* to the
+parameters of one request, matched against the *entries* of an index (the rows that it has made of documents), and
+cut to a *page*. Only common cases are handled. For anything else, code with the GIL raises NotNative and code
+without it returns E_BUSY. The caller then takes the *general path*, the Python code in `pynori.queries`.
+
 The files below make up one extension module. Each uses only those before it in the list.
 """
 

@@ -1,6 +1,13 @@
-"""Makes the nodes of one run from a plan's conditions and the parameters. `__init__.pyi` lists the conditions.
+"""Binds a plan: builds the tree of nodes for one execution from the plan's conditions and the parameters.
 
-It needs the GIL. It raises NotNative for what it leaves to the general path.
+A condition is a tuple whose first item names its kind; `__init__.pyi` lists them. `node_bind` dispatches on that
+name, reads the values from their slots (slots.pyx), and allocates the nodes (nodes.pyx) in the finding's arena.
+Conditions that affect the score are in words.pyx.
+
+The *reach* of a test says whether it also covers terms of other kinds than that of its value. Binding narrows it
+where the index has no such terms.
+
+Binding needs the GIL. It raises NotNative for what it leaves to the general path.
 """
 
 cimport cython
@@ -164,7 +171,7 @@ cdef Node* terms_bind(Binder binder, str kind, uint32_t field, tuple condition) 
 
 
 cdef bint range_join(IndexTrees* trees, Node* sibling, Node* node) noexcept:
-    """Narrow a sibling's range of the same field down to that of the node. False: there is none."""
+    """Intersect the node's range into a sibling's range on the same field. Return False if that is not possible."""
     cdef Interval* joined
     cdef const Interval* given
     if not is_plain_range(trees, node):
@@ -202,7 +209,7 @@ cdef Node* values_bind(Binder binder, uint32_t field, list given) except NULL:
         bound_equal(flags, value, child.test)
         spans_drop(binder, child.test)
         count = len(values) == len(given)
-        # Mostly one spelling is left, which a run can serve.
+        # Drop added spellings that no entry has. Usually one is left, which a run (runs.pyx) can serve.
         if count or reach_count(binder.finding.trees, child.test, 1, &count) != OK or count:
             child_add(node, child)
     return node_plain(node)
@@ -234,7 +241,7 @@ cdef Node* keys_bind(Binder binder, NodeKind kind, tuple keys) except NULL:
 
 
 cdef void spans_drop(Binder binder, TermTest* test) noexcept:
-    """A number also means the duration of so many ticks. Few fields have any, and a snapshot looks once."""
+    """Stop a test of a number from also matching durations of that many ticks, if the field has no durations."""
     cdef uint64_t* spans = &binder.snapshot.spans
     if test.reach != REACH_BOTH or test.field >= SPAN_FIELDS:
         return
@@ -268,7 +275,7 @@ cdef Node* neighbours_bind(Binder binder, tuple condition) except NULL:
 # ---- locations
 
 cdef int point_bind(Binder binder, tuple given, Point* point) except -1:
-    """Of (field of x, field of y, slot of the latitude, slot of the longitude)."""
+    """Bind a point, given as (field of x, field of y, slot of the latitude, slot of the longitude)."""
     point.x_field, point.y_field = given[0], given[1]
     if (binder.snapshot.field_flags(point.x_field) | binder.snapshot.field_flags(point.y_field)) & FIELD_SEVERAL:
         raise NotNative("an entry has several points")

@@ -1,7 +1,9 @@
-"""The entries whose point lies within a circle on the sphere, for a field in which every entry has a single point.
+"""Finds the entries whose point lies within a circle on the sphere, if no entry has more than one point.
 
-Cells are quartered from the world down, as long as they hold many entries and lie on the circle's border. The entries
-of the border are then measured. So the matches are those of pynori/queries/match/places.py.
+The index divides the world into nested *cells*. A cell's name is that of its parent plus a digit for its quarter, so
+the entries of a cell are those whose term begins with its name. Starting from the whole world, a cell is quartered
+as long as it holds many entries and crosses the circle's border. All entries of a cell inside the circle match. For
+those of the remaining cells, the distance is computed. The matches equal those of pynori/queries/match/places.py.
 """
 
 from libc.math cimport asin, cos, fabs, fmod, sin
@@ -37,7 +39,7 @@ cdef struct Covering:
 
 
 cdef int circle_match(IndexTrees* trees, const Node* node, const EntrySet* within, EntrySet* out) noexcept nogil:
-    """As terms_match."""
+    """Put the entries of `within` (NULL: all) that lie in the circle into the empty set `out`, and finish it."""
     cdef Square world = Square(-180, -90, 180, 90)
     cdef Covering covering
     cdef int code = OK
@@ -90,7 +92,7 @@ cdef int cell_cover(Covering* covering, const Square* cell, int level) noexcept 
 
 
 cdef int border_add(Covering* covering, const Point* middle) noexcept nogil:
-    """Columns decide, unless a point is too near the circle's line for their precision."""
+    """Add the border's entries that lie in the circle. Read exact coordinates only where columns are too coarse."""
     cdef IndexTrees* trees = covering.trees
     cdef Column xs, ys
     cdef double x = 0, y = 0, away_km
@@ -123,7 +125,7 @@ cdef inline bint column_number(Column* column, uint64_t id, double* number) noex
 
 
 cdef int entry_distance(IndexTrees* trees, const Point* origin, uint64_t id, double* away_km) noexcept nogil:
-    """NaN for an entry without a point."""
+    """Compute an entry's exact distance from `origin`, or NaN if it has no point."""
     cdef double x = 0, y = 0
     cdef int code = values_numbers(trees, origin.x_field, &id, 1, &x)
     code = code or values_numbers(trees, origin.y_field, &id, 1, &y)

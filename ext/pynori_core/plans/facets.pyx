@@ -64,7 +64,7 @@ cdef struct PlainFacet:
 
 
 cdef int facets_write(Answering* answer, const void* names, const PlainFacet* facets) noexcept nogil:
-    """names: a tuple of JSON strings, one for each facet."""
+    """Find the matches and write all facets. `names` is a tuple of JSON strings, one for each facet."""
     cdef Finding* finding = &answer.finding
     cdef EntrySet found
     cdef EntrySet candidates           # the same matches, as bits if they are many
@@ -128,7 +128,7 @@ cdef int terms_count(const Finding* finding, uint32_t field, const IdList* match
 
 
 cdef int all_count(IndexTrees* trees, uint32_t field, Output* counts) noexcept nogil:
-    """As values_counts for all entries, which the blocks count themselves."""
+    """Count the entries of each term over the whole index, from the counts that the blocks of ids store."""
     cdef Interval interval
     cdef Cursor cursor
     cdef Block block

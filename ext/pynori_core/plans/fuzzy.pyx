@@ -1,6 +1,10 @@
 """Matches a fuzzy word in a full-text field, with the terms and weights of `FullText._near_terms` in Python.
 
 The terms that are near the word are found when its node is first matched. They become the field's scored tokens.
+
+`fuzzy_expand` walks all string terms of the field. A term is *near* if its edit distance from the word, relative to
+the length of the shorter of the two, meets the requested similarity. The node then matches the entries that have any
+of these terms.
 """
 
 from libc.math cimport ceil

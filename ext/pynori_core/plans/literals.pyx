@@ -2,6 +2,10 @@
 
 Plain strings and numbers in `where`, `filter` and `limit` become the parameters `$__0`, `$__1` and so on. The scanner
 knows no grammar. Where it takes a name for a value, the new text gets no plan, and the general path reads the original.
+
+The scanner only tracks which clause it is in, and whether the previous token lets a value follow. It stops at the
+first script or comment, and leaves strings with escapes in place. The values are added to the `parameters` that it
+is given.
 """
 
 from cpython.unicode cimport PyUnicode_DecodeUTF8
@@ -81,7 +85,7 @@ cdef inline bint is_of_word(uint8_t byte) noexcept nogil:
 
 
 cdef const uint8_t* token_end(const uint8_t* here) noexcept nogil:
-    """Behind a string, a word or a number, or one other byte. The text ends with a zero."""
+    """Return the end of the string, word, number or single other byte at `here`. The text ends with a NUL."""
     cdef uint8_t first = here[0]
     here += 1
     if first == c"'" or first == c'"':
@@ -94,7 +98,7 @@ cdef const uint8_t* token_end(const uint8_t* here) noexcept nogil:
 
 
 cdef object literal_of(const Scanner* scanner, const uint8_t* token, const uint8_t* end):
-    """None for a token that stays in the text."""
+    """Return the value of a literal that can become a parameter, or None if the token stays in the text."""
     cdef const uint8_t* first = token + (token[0] == c'-')
     cdef const uint8_t* here
     cdef bint has_point = False

@@ -1,4 +1,9 @@
-"""Matches a tree of conditions. Of those that must all hold the rarest goes first, and the next looks within it."""
+"""Evaluates a tree of bound conditions to the set of entries that satisfy it.
+
+`node_match` restricts its search to `within`, a set of candidates, or NULL for all entries. Each child of a NODE_ALL
+searches within the result of the child before it. So `node_arrange` first estimates the matches of each child, and
+puts the rarest first. nodes.pyx explains bonuses and followers.
+"""
 
 from libc.stdint cimport UINT64_MAX, uint64_t
 from libc.string cimport memcmp
@@ -84,7 +89,7 @@ cdef int whole_match(IndexTrees* trees, const EntrySet* within, EntrySet* out) n
 
 cdef int all_match(IndexTrees* trees, const Node* child, bint values_only, const EntrySet* within,
                    EntrySet* out) noexcept nogil:
-    """Of a list of siblings. values_only: ranges are passed over."""
+    """Match `child` and all its later siblings, each within the last. `values_only` skips all but NODE_VALUE."""
     cdef EntrySet found
     cdef int code = OK
     if child == NULL:
@@ -183,7 +188,7 @@ cdef int node_arrange(IndexTrees* trees, Node* node, bint is_compared) noexcept 
 
 
 cdef int terms_estimate(IndexTrees* trees, Node* node) noexcept nogil:
-    """Exact for one value."""
+    """Estimate the matches of a test of terms. The count is exact for one value, and rough for ranges and lists."""
     cdef uint64_t limit = UINT64_MAX if node.kind == NODE_VALUE else <uint64_t>COUNTED_MAX
     cdef int code
     node.estimate = node.test.term_count * LISTED_ENTRIES

@@ -1,6 +1,11 @@
 """A plan with its values bound: the tree of conditions, what scores its matches, the order and the page.
 
-A Finding belongs to one run. Its nodes lie in its arena.
+A `Finding` is the state of one execution of a plan, from its bound conditions to the page that it has found. Its
+nodes are allocated in its arena.
+
+The score of an entry has two parts. A `ScoredField` lists the searched tokens of a full-text field, which score by
+relevance. A *bonus* is a fixed amount for every match of one node, whose matches are therefore collected in a set of
+their own. A node's *follower* does not narrow the result, and is matched only to collect bonuses.
 """
 
 from cpython.ref cimport Py_DECREF
@@ -174,5 +179,5 @@ cdef inline uint64_t page_end(const Finding* finding) noexcept nogil:
 
 
 cdef inline bint is_plain_range(IndexTrees* trees, const Node* node) noexcept nogil:
-    """Of a field in which no entry has several values."""
+    """Return whether the node is a simple range on a field in which no entry has several values."""
     return node.kind == NODE_TERMS and node.test.reach == REACH_OWN and tests_by_column(trees, node.test)

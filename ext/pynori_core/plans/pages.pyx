@@ -1,6 +1,11 @@
 """From a bound plan to its page: match, count, and order by keys, scores, distances or chance.
 
-Columns narrow the matches down to about the page's size, key by key, before any record is read.
+Sorting all matches would be wasteful when only one page is wanted. A *column* holds, for each entry, the first eight
+bytes (the *prefix*) of its term in one field. Prefixes are cheap to read, but order only roughly. So they are used,
+sort key by sort key, to *strike out* the matches that cannot be on the page. Only the rest is sorted exactly, from
+the entries' records.
+
+`page_find` is the entry point. A repeated query may be served by a cached, presorted list; see runs.pyx.
 """
 
 from libc.math cimport INFINITY, isfinite
@@ -125,7 +130,7 @@ cdef int page_by_keys(Finding* finding, EntrySet* found) noexcept nogil:
 
 
 cdef const Node* key_condition(const Finding* finding) noexcept nogil:
-    """A condition on the field of the first key, or NULL. A walk of all its terms may meet no match for long."""
+    """Return a condition on the first sort key's field, or NULL. With one, a walk of all terms may be slow."""
     cdef const Node* node = finding.root.first if finding.root.kind == NODE_ALL else finding.root
     while node != NULL and (node.test == NULL or node.test.field != finding.keys[0].field):
         node = node.next
@@ -282,7 +287,7 @@ cdef int key_narrow(IndexTrees* trees, const SortKey* key, size_t wanted, IdList
 
 
 cdef uint64_t nth_lowest(uint64_t* keys, size_t count, size_t wanted) noexcept nogil:
-    """There is room for a heap of `wanted` behind the keys. They are read from both ends, since many come sorted."""
+    """Return the `wanted`-th lowest key. The caller provides room for a heap of `wanted` after the keys."""
     cdef uint64_t* heap = keys + count
     cdef uint64_t key
     cdef size_t index
@@ -297,7 +302,7 @@ cdef uint64_t nth_lowest(uint64_t* keys, size_t count, size_t wanted) noexcept n
 # ---- by numbers
 
 cdef int scores_make(const Finding* finding, const IdList* ids, double** made) noexcept nogil:
-    """For ascending ids. The sums are formed in the order of pynori/queries/match/fulltext.py."""
+    """Score ascending ids. Sum in the order of pynori/queries/match/fulltext.py, to round as it does."""
     cdef double* scores = <double*>calloc(2 * ids.count + 1, 8)
     cdef const EntrySet* bonus
     cdef double score
@@ -403,7 +408,7 @@ cdef int page_by_chance(Finding* finding, const IdList* ids) noexcept nogil:
 
 
 cdef int page_by_distances(Finding* finding, IdList* ids) noexcept nogil:
-    """An entry without a point stands where null does."""
+    """Order the page by distance. An entry without a point sorts as null does, below all distances."""
     cdef double* distances = <double*>calloc(ids.count, 8)
     cdef size_t index
     cdef int code = distances_narrow(finding, ids, distances) if distances != NULL else out_of_memory(finding.trees)
@@ -454,7 +459,7 @@ cdef int distances_narrow(const Finding* finding, IdList* ids, double* away_km) 
 
 
 cdef inline uint64_t number_key(double number) noexcept nogil:
-    """Ascends as the number does."""
+    """Map a double to an unsigned integer with the same order."""
     cdef uint64_t bits = load64(&number)
     return ~bits if bits >> 63 else bits | <uint64_t>1 << 63
 
@@ -467,7 +472,7 @@ cdef int placed_compare(const void* left, const void* right) noexcept nogil:
 
 cdef int page_by_numbers(Finding* finding, const IdList* ids, const double* numbers, bint descending,
                          double** taken) noexcept nogil:
-    """The page, with its numbers in `taken`. Equal ones keep their order."""
+    """Fill the page in the order of `numbers`, keeping ties in order, and return its numbers in `taken`."""
     cdef size_t wanted = min(page_end(finding), ids.count)
     cdef uint64_t* keys = <uint64_t*>malloc((ids.count + wanted) * 8 + wanted * sizeof(Placed))
     cdef Placed* best

@@ -1,6 +1,9 @@
-"""The entries with a term that a regular expression fits, by an automaton of pynori/queries/match/automata.py.
+"""Finds the entries that have a term which matches a regular expression.
 
-A state has one bit for each position of the expression. A term takes time in proportion to its length.
+pynori/queries/match/automata.py compiles the expression into a position automaton of at most 64 positions. Its state
+is one word, with a bit for each position that the text so far can have reached, so a term takes time in proportion
+to its length. The automaton reads *symbols*: the ASCII characters, three classes for all other characters, and
+markers for the beginning and end of the text. It is run over the terms of the field one by one.
 """
 
 from libc.stddef cimport size_t
@@ -80,7 +83,7 @@ cdef inline uint64_t automaton_step(const Automaton* automaton, uint64_t state, 
 
 
 cdef inline uint32_t symbol_of(uint32_t letter) noexcept nogil:
-    """Of a character beyond ASCII."""
+    """Return the symbol for a character outside ASCII."""
     if letter in (0x2028, 0x2029):
         return SYMBOL_LINE_END
     if letter in (0xA0, 0x1680, 0x202F, 0x205F, 0x3000, 0xFEFF) or 0x2000 <= letter <= 0x200A:

@@ -1,4 +1,10 @@
-"""A plan as Python holds it. It never changes, so any number of threads may run it."""
+"""`Plan`, the Python object that holds the conditions and the order of a query.
+
+A plan never changes, so any number of threads may run it. Each call binds it to its parameters in a `Finding` of its
+own (`plan_bind`, with the GIL), and then searches without the GIL. `Plan.page` returns one ordered page, and
+`Plan.matches` all matches without scores. Both raise NotNative if the general path has to answer. `__init__.pyi`
+documents the arguments.
+"""
 
 cimport cython
 from libc.math cimport isfinite

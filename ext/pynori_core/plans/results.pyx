@@ -1,7 +1,12 @@
 """Writes the results of a page, and what they include, as JSON. Nothing here needs the GIL.
 
-E_BUSY means that the general path has to answer: the response is large, or something about it is unusual. E_INVALID
-means that a result needs more than cutting, so that Python has to make it.
+`Answering` is the state of one response, and its `Form` says what is written for each result: either the final JSON,
+or input for Python code that completes it. A result is a document, or a *group*, which is a result of a map-reduce
+index and is stored in its entry.
+
+E_BUSY means that the general path has to answer, because the response is large or something about it is unusual.
+E_INVALID means that a result cannot be made just by cutting fields out of JSON (selection.pyx), so that Python has
+to make it.
 """
 
 from libc.math cimport isfinite
@@ -118,7 +123,7 @@ cdef int whole_write(Answering* answer, Text id, size_t index) noexcept nogil:
 
 
 cdef int result_write(Answering* answer, const Item* item, Text stored, size_t index) noexcept nogil:
-    """One result, at an index of the finding's page. item NULL: a group, which is what is stored."""
+    """Write the result at `index` of the finding's page. If `item` is NULL it is a group, given by `stored`."""
     cdef Output* output = answer.output
     cdef size_t start = output.size
     cdef int code
@@ -301,7 +306,7 @@ cdef int part_write(Answering* answer, const Item* item) noexcept nogil:
 
 
 cdef int repeated_drop(Answering* answer, size_t start, size_t index) noexcept nogil:
-    """Take the last result back unless it is new and belongs to the page. The page begins at a count of documents."""
+    """For `distinct`, remove the result just written if it is a repetition or lies before the page."""
     cdef Output* output = answer.output
     cdef size_t first = start + (start > answer.start)
     cdef bint is_new = False

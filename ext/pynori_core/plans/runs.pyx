@@ -1,12 +1,16 @@
-"""Runs: the entries that have some values, in the order of one field, with the columns of other fields beside them.
+"""Cached, presorted lists of entries for repeated queries like `where A = x and B > y order by C`.
 
-A run is what a compound index holds for one value of its first fields. It counts the matches of ranges in one pass over
-adjacent memory, and its first matches are the only ones that can reach a page. A query that comes again gets a run,
-which is kept in the index's cache of arrays (index/columns.pxd). After a commit only the entries that it has changed
-are matched again. The GIL is taken for the cache alone.
+Such a list is called a *run* here. It has the entries that satisfy the query's equalities, sorted by the first sort
+key, like one stretch of a compound index. Beside each id it holds the prefixes (see pages.pyx) of the fields that
+the query tests for ranges. So the matches are counted in one pass over adjacent memory, and only the first of them
+can reach the page.
 
-The array of a run holds the number of its entries, and then so many ids, prefixes of the order, and prefixes of each
-range. Prefixes order only roughly: the caller sorts what a run leaves. An array is never changed.
+A run is built when a query is repeated, and is kept in the index's cache of arrays (index/columns.pxd). After a
+commit, only the entries that it has changed are matched again. The GIL is taken only to use the cache.
+
+The array of a run holds the number n of its entries, n ids, n prefixes of the sort key, and n prefixes for each
+range. Prefixes order only roughly, so the caller still sorts the candidates that a run yields. An array is never
+changed.
 """
 
 from cpython.ref cimport Py_DECREF, Py_INCREF
@@ -106,7 +110,7 @@ cdef bytes run_name(const RunUse* use):
 
 
 cdef int run_take(RunUse* use) noexcept with gil:
-    """Look into the cache. OK without a run: it is time to make one."""
+    """Take the query's run from the cache. OK without a run means that one should be built now; E_BUSY, not yet."""
     cdef ColumnCache cache = (<IndexSnapshot>use.finding.snapshot).columns
     cdef ColumnArray run
     try:
@@ -125,12 +129,12 @@ cdef int run_take(RunUse* use) noexcept with gil:
 
 
 cdef void run_postpone(const RunUse* use) noexcept with gil:
-    """The time ran out. The next caller makes the run, since it may have more."""
+    """After a timeout, make the run due again, so that the next caller, who may have more time, builds it."""
     cache_is_due((<IndexSnapshot>use.finding.snapshot).columns, run_name(use), 1, 2)
 
 
 cdef int run_keep(RunUse* use, const uint64_t* made) noexcept with gil:
-    """Put a copy in the place of the run. NULL: the run is right for this commit, too."""
+    """Cache a copy of `made` as the new run. If it is NULL, mark the old run as valid for this commit too."""
     cdef ColumnArray run
     cdef size_t count
     if made == NULL:
@@ -155,7 +159,7 @@ cdef int run_keep(RunUse* use, const uint64_t* made) noexcept with gil:
 
 
 cdef int run_renew(RunUse* use) noexcept nogil:
-    """Make the run: of all entries, or of the changed ones and the old run."""
+    """Build the run from scratch, or update the old one by matching only the entries that have changed."""
     cdef IndexTrees* trees = use.finding.trees
     cdef uint64_t* made = NULL
     cdef EntrySet found

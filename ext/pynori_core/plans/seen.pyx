@@ -1,4 +1,8 @@
-"""Texts that have come before, known by a hash of 16 bytes: results of `select distinct`, and ids of documents."""
+"""A set of texts for dropping duplicates: of the results of `select distinct`, and of the ids of documents.
+
+It is a hash table with linear probing that stores only a 16-byte hash of each text. Texts with equal hashes are
+taken to be equal. A `Seen` that is all zero is empty, and its owner frees `slots`.
+"""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport uint64_t
@@ -22,7 +26,7 @@ cdef struct Seen:
 
 
 cdef int seen_add(Seen* seen, Text text, bint* is_new) noexcept nogil:
-    """E_BUSY: there are too many."""
+    """Add a text, and set `is_new`. Return E_BUSY if the set is at its limit or cannot grow."""
     cdef Digest digest = Digest(hash64(text.data, text.size, 0) | 1, hash64(text.data, text.size, 1))
     cdef Digest* slot
     if 2 * seen.count >= seen.slot_count and (seen.count >= SEEN_MAX or not seen_grow(seen)):

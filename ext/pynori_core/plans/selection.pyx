@@ -1,6 +1,12 @@
 """Cuts the selected fields of a result out of JSON text, so that numbers keep their digits.
 
-The text is the engine's own or that of an encoder: without blanks, and without escapes in plain names.
+This implements a `select` of plain paths without parsing the document. The JSON must come from the engine or an
+encoder, which write no blanks, and no escapes in plain names. Names are held in the form `"name":`, so that they can
+be compared and copied as they are. `selection_write` describes the tuples that define the fields.
+
+`properties_write` saves work beforehand, by writing only the needed properties of a binary document as JSON.
+Wherever a path could have another meaning, such as a property with a dot in its name, these functions report
+failure, and Python makes the result.
 """
 
 cimport cython
@@ -106,7 +112,7 @@ cdef bint has_dotted_name(Text json, const void* path) noexcept nogil:
 
 
 cdef tuple selection_checked(tuple fields):
-    """As selection_write takes them. Raises TypeError or ValueError."""
+    """Convert the fields to the tuples that `selection_write` takes. Raises TypeError or ValueError."""
     if any([len(name) < len(b'"":') for _, _, path, _ in fields for name in path]):
         raise ValueError("no name of a property")
     return tuple([
@@ -364,7 +370,7 @@ cdef bint item_values_write(Text array, const void* path, Output* output) noexce
 
 
 cdef void group_write(Text json, Output* output) noexcept nogil:
-    """A group as it is. Clients look into the metadata of every result."""
+    """Write a group unchanged, but add empty metadata if it has none, since clients expect it in every result."""
     if member_of(json, METADATA_NAME).size:
         append_text(output, json)
     elif json.size > 2:

@@ -1,6 +1,8 @@
 """Sets of entries while a plan runs: a list of ids, or one bit for each id once that is cheaper.
 
-Ids are added in any order, and `set_finish` must follow before a set is read. A failure stays in `list.failed`.
+An `EntrySet` starts as a list, and turns into a bitmap when it outgrows `listed_max`. Ids may be added in any order.
+`set_finish` must then be called before the set is read; it sorts a list, and sets `count`. Running out of memory
+while adding sets `list.failed`, which `set_finish` reports.
 """
 
 from libc.stddef cimport size_t
@@ -37,7 +39,7 @@ cdef void set_init(EntrySet* found, const IndexTrees* trees) noexcept nogil:
 
 
 cdef void set_clear(EntrySet* found) noexcept nogil:
-    """Also releases its memory."""
+    """Empty the set, and release its memory."""
     ids_release(&found.list)
     free(found.words)
     found.words = NULL
@@ -55,7 +57,7 @@ cdef void set_move(EntrySet* target, EntrySet* source) noexcept nogil:
 # ---- adding
 
 cdef bint set_to_bits(EntrySet* found) noexcept nogil:
-    """False: no memory."""
+    """Convert the set to a bitmap. Return False if memory runs out."""
     cdef size_t index
     if found.words != NULL:
         return True
@@ -128,7 +130,7 @@ cdef void set_add_all(EntrySet* found, const EntrySet* other) noexcept nogil:
 
 
 cdef inline uint64_t bits_count(uint64_t word) noexcept nogil:
-    """The compiler's own function is a call unless the build names a processor."""
+    """Count the set bits. The compiler's builtin would be a library call unless the build targets a processor."""
     word -= (word >> 1) & 0x5555555555555555ULL
     word = (word & 0x3333333333333333ULL) + ((word >> 2) & 0x3333333333333333ULL)
     return (((word + (word >> 4)) & 0x0F0F0F0F0F0F0F0FULL) * 0x0101010101010101ULL) >> 56
@@ -155,12 +157,12 @@ cdef int set_finish(IndexTrees* trees, EntrySet* found) noexcept nogil:
 # ---- reading
 
 cdef inline uint64_t set_first(const EntrySet* found) noexcept nogil:
-    """At most the lowest id of a set that has one."""
+    """Return a lower bound of the ids in a set that is not empty."""
     return found.low * 64 if found.words != NULL else found.list.ids[0]
 
 
 cdef inline uint64_t set_last(const EntrySet* found) noexcept nogil:
-    """At least the highest."""
+    """Return an upper bound of the ids in a set that is not empty."""
     return found.high * 64 - 1 if found.words != NULL else found.list.ids[found.count - 1]
 
 
@@ -173,7 +175,7 @@ cdef inline bint set_has(const EntrySet* found, uint64_t id) noexcept nogil:
 
 
 cdef int set_slice(IndexTrees* trees, const EntrySet* found, uint64_t skip, uint64_t limit, IdList* out) noexcept nogil:
-    """Some of its ids, ascending, into an empty list."""
+    """Copy at most `limit` ids, after the first `skip`, into the empty list `out` in ascending order."""
     cdef uint64_t count = min(limit, found.count - min(skip, found.count))
     cdef size_t index = found.low
     cdef size_t taken = 0

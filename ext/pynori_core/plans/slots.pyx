@@ -53,7 +53,7 @@ cdef object value_in(slot, dict parameters):
 
 
 cdef list values_in(tuple slots, dict parameters):
-    """An array stands for its items."""
+    """Return the values of several slots as one list. An array contributes each of its items."""
     cdef list values = []
     for slot in slots:
         value = given_in(slot, parameters)
@@ -108,7 +108,7 @@ cdef tuple keys_in(tuple slots, dict parameters):
 
 
 cdef bytes key_in(slot, dict parameters):
-    """The beginning of some ids."""
+    """Return the slot's value as a prefix of ids, in lower case."""
     value = value_in(slot, parameters)
     if type(value) is not str or not 0 < len(key := lowered(value)) <= ID_SIZE_MAX:
         raise NotNative("no beginning of ids")

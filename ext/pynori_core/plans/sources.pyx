@@ -1,6 +1,10 @@
 """Where the results of a prepared query come from: an index, a collection, some ids, or a prefix of ids.
 
 Nothing here needs the GIL, except for the batches of a filter's script. The codes are those of results.pyx.
+
+`source_write` is the entry point. With an index, it first finds the page of entries (pages.pyx), and then writes a
+result for each. Without one, it walks the documents and writes them as it goes. A `filter` clause is tested match by
+match, so with an index a longer page is ordered whenever too few of its matches have passed.
 """
 
 from libc.stddef cimport size_t
@@ -227,7 +231,7 @@ cdef int named_write(Answering* answer, const Source* source, uint32_t number) n
 
 
 cdef int beginning_write(Answering* answer, const Source* source, uint32_t number) noexcept nogil:
-    """The index by id tells kind and collection, so only the documents of the page are read."""
+    """Write the documents with a prefix of ids. The tree of ids has kind and collection, so only the page is read."""
     cdef Text prefix = text_at(source.keys, 0)
     cdef const Cover* cover
     cdef size_t steps = 0
@@ -362,7 +366,7 @@ cdef int entries_write(Answering* answer) noexcept nogil:
 
 
 cdef inline int entry_write(Answering* answer, const EntryView* entry, size_t index) noexcept nogil:
-    """E_NOT_FOUND: its document is gone."""
+    """Write the result of one entry. Return E_NOT_FOUND if its document is gone."""
     cdef Text id = Text(entry.id, entry.id_size)
     cdef Text stored = Text(entry.stored, entry.stored_size if entry.stored != NULL else 0)
     cdef Item item

@@ -1,7 +1,11 @@
-"""The entries that pass a test of terms: read from the terms' blocks, or else from a column or the entries' records.
+"""Finds the entries that pass a test of terms, such as an equality, a range or a list of values.
 
-Blocks are read first, for a part of what the other way would cost. So a condition costs about as much as the smaller
-of its own matches and the entries that are left.
+There are two ways to do that. One reads the *blocks* of ids that the index keeps for each matching term. The other
+*probes* each remaining candidate, in the field's column of prefixes (see pages.pyx) or in the entry's record.
+
+The blocks are tried first, with a *budget* that is derived from the estimated cost of probing. If the budget runs
+out, the candidates are probed instead. So a condition costs about as much as the smaller of its own matches and the
+candidates that are left.
 """
 
 from libc.stddef cimport size_t
@@ -45,7 +49,7 @@ cdef struct Probe:                     # looks at entries one by one
 
 
 cdef int terms_match(IndexTrees* trees, const TermTest* test, const EntrySet* within, EntrySet* out) noexcept nogil:
-    """Those of `within` (NULL: of all) into an empty set, which is finished."""
+    """Put the entries of `within` (NULL: all) that pass the test into the empty set `out`, and finish it."""
     cdef uint8_t kind = TERM_FALSE
     cdef TermTest part
     cdef int code = part_add(trees, test, within, out)
@@ -135,7 +139,7 @@ cdef inline bint entry_within(const LeafEntry* entry, uint32_t field, const Inte
 
 cdef int leaf_add(IndexTrees* trees, Cursor* cursor, uint32_t field, const Interval* interval, uint64_t last,
                   uint64_t* cost_ns, uint64_t budget_ns, EntrySet* out) noexcept nogil:
-    """The blocks from the cursor on, which moves to the last one of its leaf. E_NOT_FOUND: the interval ends before."""
+    """Add the blocks from the cursor to the end of its leaf, and move it there. E_NOT_FOUND: the interval ended."""
     cdef uint32_t position = cursor.path.slots[cursor.path.depth - 1]
     cdef uint32_t count = page_count(cursor.leaf)
     cdef bint is_whole = entry_within(leaf_entry(cursor.leaf, count - 1), field, interval)
@@ -219,7 +223,7 @@ cdef inline uint64_t probe_word(Probe* probe, uint64_t first, uint64_t word, int
 
 
 cdef inline bint prefixes_decide(const uint8_t* prefixes, uint64_t low, uint64_t high, uint64_t* passed) noexcept nogil:
-    """A bit for each of 64 prefixes that lies between two. False: one of them equals an end."""
+    """Set a bit for each of 64 prefixes that lies between the bounds. Return False if one equals a bound."""
     cdef uint64_t bits = 0, ties = 0, above
     cdef int index
     for index in range(63, -1, -1):

@@ -1,6 +1,11 @@
 """Binds the conditions that count for the score: searches, fuzzy words and boosts.
 
-It raises as binding.pyx does.
+Besides building nodes, these functions record in the finding what scores: the tokens of each searched field, and the
+bonuses (see nodes.pyx). `Binder.factor` is the product of the enclosing boosts, or 0 where nothing is scored. A
+search consists of *pieces*, each of which is a word, a phrase or a prefix. The *slop* of a phrase is how far its
+words may be from their exact positions.
+
+As in binding.pyx, NotNative is raised for whatever is left to the general path.
 """
 
 from libc.stddef cimport size_t
@@ -59,7 +64,7 @@ cdef int bonus_add(Finding* finding, Node* node, double factor, bint weighs_rari
 
 
 cdef str searched_text(Binder binder, tuple condition):
-    """An equality is the search for a phrase, and startsWith() that for a beginning."""
+    """Return the text to search for. An equality becomes a quoted phrase, and startsWith() a prefix with `*`."""
     value = value_in(condition[3], binder.parameters)
     if type(value) is not str:
         raise NotNative("no string")
@@ -273,6 +278,6 @@ cdef int token_note(Binder binder, uint32_t field, const QueryToken* token) exce
         scored.tokens[index] = token[0]
         scored.tokens[index].boost = 0
         scored.count += 1
-    for _ in range(<int>token.boost):  # a product may be rounded otherwise
+    for _ in range(<int>token.boost):  # add repeatedly, since a product might round differently
         scored.tokens[index].boost += binder.factor
     return 0
