@@ -1,9 +1,12 @@
 """The transport of accepted connections: sockets, TLS and compression, on the event loop or on threads.
 
-It knows bytes and nothing of HTTP. The loop submits operations to a poller and gets them back when they are complete.
-The parts up to poller.pyx touch no Python object while they run, and the later ones belong to the loop.
+It deals in bytes, and knows nothing of HTTP. A *poller* is an epoll set with the code that reads and writes its
+connections. The event loop runs one itself, and threads run others when the load is high. The loop submits
+*operations* to a poller, and gets them back when they are complete. A *link* is the poller's state of one
+connection, and a `Socket` is the loop's. The files up to poller.pyx touch no Python object while they run; the later
+ones belong to the loop.
 
-One extension module, its parts from the bottom up: a part uses those above it in this list.
+The files below are compiled as one extension module. Each uses only those that are included before it.
 """
 
 include "system.pyx"

@@ -1,4 +1,9 @@
-"""Compresses with the libraries that Python's modules for zstd and gzip contain, called by their addresses."""
+"""Compresses the bodies of responses with zstd or gzip, without the GIL.
+
+The build links neither library. Python's modules for zstd and gzip (ISA-L) contain them already, so the caller
+passes the addresses of their functions, which `codecs_set` stores. Each poller has its own `Compressor`, whose
+contexts are reused from one call to the next.
+"""
 
 from libc.stdint cimport uint8_t, uint16_t, uint32_t, uintptr_t
 from libc.stdlib cimport calloc, free
@@ -99,7 +104,7 @@ cdef size_t compress(Compressor* compressor, Coding coding, Span source, char* t
 
 
 cdef void* create_zstd_context(const Codecs* codecs) noexcept nogil:
-    """Return a context with the parameters for short sources, or NULL. One that is refused only costs time."""
+    """Return a context tuned for short sources, or NULL. A parameter that zstd refuses only costs speed."""
     cdef void* context = codecs.zstd_create()
     if context != NULL:
         codecs.zstd_set_parameter(context, PARAMETER_LEVEL, ZSTD_LEVEL)

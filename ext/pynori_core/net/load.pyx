@@ -1,4 +1,7 @@
-"""Decides whether the load calls for threads.
+"""Decides whether the load is high enough to move the reading and writing of sockets to threads.
+
+The load is judged once per *window* of time, from the CPU time used and from the share of inputs that were *queued*,
+that is, handled in the same step of the loop as another input.
 
 A thread adds two wake-ups to a request, so it pays only where requests would otherwise wait for each other. That is the
 case when the loop is busy and its steps find input of several sockets. One client that sends request after request may
@@ -20,7 +23,7 @@ cdef enum:
 
 @cython.final
 cdef class Load:
-    """All times are microseconds."""
+    """Measures the load of one event loop and its threads. All times are microseconds."""
 
     cdef readonly bint is_high
     cdef double high_us                # the end of the last window with a high load

@@ -3,6 +3,9 @@
 A step reads all ready sockets of the loop's poller, takes what the threads have completed, calls the protocols, and
 submits what they have written in batches. The kernel's TCP code and the interpreter do not fit into a core's caches
 together, so alternating between them less often saves CPU time also where there are no threads.
+
+A *draft* is an operation that has been made but not yet submitted to its poller. A socket is *due* when it has
+something to act on, such as input for its protocol. To *advance* it is to do that; see sockets.pyx.
 """
 
 cimport cython
@@ -43,7 +46,7 @@ cdef class Network(Pollers):
         loop.add_reader(self.pollers[LOOP_POLLER].epoll, self.step)
 
     def __del__(self):
-        """The loop was closed before the network, so no protocol can be told."""
+        """Release a network that was never closed. Its loop is gone by now, so no protocol can be told."""
         if not self.is_closed() and self.process_id == getpid():
             self.release()
 
@@ -121,7 +124,7 @@ cdef class Network(Pollers):
         return socket_submit(socket)
 
     cdef int advance_due_sockets(self) except -1:
-        """Those that become due meanwhile wait for the next step, so that the loop's other work gets its turn."""
+        """Advance the sockets that are due now. Later ones wait for the next step, so that other work gets its turn."""
         cdef list due = self.due
         cdef Py_ssize_t count = len(due)
         cdef Py_ssize_t advanced_count = 0

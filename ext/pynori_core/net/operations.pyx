@@ -1,4 +1,7 @@
-"""What the event loop asks of a poller, and the state of a connection that the poller keeps meanwhile.
+"""The structs that the event loop and the pollers exchange.
+
+An `Operation` is a request to a poller, such as a read or a write. A `Link` is the state that a poller keeps for one
+connection, with its unfinished operations.
 
 An operation belongs to the loop until it is submitted, and again when it comes back complete. A link belongs to one
 poller from its ATTACH until its DETACH is complete. So neither needs a lock. A link keeps its unfinished operations

@@ -1,7 +1,9 @@
 """An epoll set that carries out the operations of its links. The event loop runs one itself, and threads run others.
 
-All pollers take the same steps. A thread's poller exchanges operations with the loop in batches, under one mutex.
-Sockets are watched by their edges, so epoll is told about a link only when it comes and when it goes.
+All pollers repeat the same *step*: `poller_poll` collects events, `poller_take` gives new operations to their links
+(connections), and `poller_serve` lets each ready link send and receive. A thread's poller exchanges operations with
+the loop in batches, through a *mailbox* under one mutex. Sockets are edge-triggered, so epoll is told about a link
+only when it is attached and detached.
 
 No link can starve the others: in one pass it gets one read and one turn of sending, and then waits for the next step.
 """
@@ -168,7 +170,7 @@ cdef void poller_serve(Poller* poller, int handshake_steps) noexcept nogil:
 
 
 cdef inline size_t poller_read_size(const Poller* poller) noexcept nogil:
-    """Small reads bound the memory of many clients that send at once, and still let each of them be heard."""
+    """Return the size of the next read. It is small while the loop lags, which bounds memory but starves nobody."""
     if poller.backlog_size + poller.workspace.completed.size > BACKLOG_BYTES_MAX:
         return BACKLOG_READ_BYTES
     return READ_BYTES_MAX

@@ -2,6 +2,9 @@
 
 Poller 0 is the loop's own. It runs with the GIL held, because its calls never block, and another Python thread could
 keep the GIL for milliseconds. The others have threads, which start when they are first needed.
+
+Sockets first add their operations to `drafts`, one queue for each poller, and `submit_drafts` hands each queue over
+at once. `Load` (load.pyx) decides whether sockets go to the threads. A socket's number then selects its thread.
 """
 
 import os

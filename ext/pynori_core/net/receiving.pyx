@@ -63,7 +63,7 @@ cdef void link_receive(Link* link, Workspace* workspace) noexcept nogil:
 
 
 cdef Span decrypt_received(Link* link, Workspace* workspace, Span received) noexcept nogil:
-    """The peer may end by TLS, by TCP or by both. Messages know their own length, so a cut shows either way."""
+    """Decrypt what has arrived. An end without the notice of TLS is harmless, as messages carry their own length."""
     cdef size_t size
     cdef TlsOutcome outcome = tls_decrypt(&link.tls, received, workspace.plain, PLAIN_BYTES_MAX, &size)
     if outcome == TLS_FAILED:

@@ -163,7 +163,7 @@ cdef size_t send_kept_records(Link* link) noexcept nogil:
 
 
 cdef void send_end(Link* link, Workspace* workspace) noexcept nogil:
-    """End TLS first. A later call, when that notice is out, ends the direction of the socket."""
+    """Carry out an END: first send the closing notice of TLS, if any, and once that is out, shut down sending."""
     if link.tls.ssl != NULL and not link.has_notified:
         link.has_notified = True
         tls_notify_end(&link.tls)

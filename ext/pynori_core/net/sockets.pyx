@@ -1,7 +1,11 @@
 """An accepted connection as a transport of asyncio.
 
-Its methods draft operations for its poller. When one comes back complete, the socket only notes the result and becomes
-due. Its protocol is called later, from a step of the network. Only `pause_writing` is called from within a write.
+A socket does no I/O itself. Its methods *draft* operations (operations.pyx), which are then submitted to its poller.
+When one comes back complete, the socket only notes the result and becomes *due*. A step of the network later calls
+`socket_advance`, which calls the protocol. Only `pause_writing` is called from within a write.
+
+To move to another poller, a socket detaches its link from the old one, and attaches it to the new one when that is
+complete. Operations drafted in between wait in its `backlog`.
 
 It differs from the transports of asyncio in these points:
 
@@ -365,7 +369,7 @@ cdef int socket_end_writes(Socket socket) except -1:
 
 
 cdef int socket_update_unsent(Socket socket) except -1:
-    """Stop counting what has been sent. A thread does not wake the loop for that."""
+    """Collect completed writes to update `unsent_size`. A thread does not wake the loop for each of them."""
     if socket.poller_index == LOOP_POLLER:
         socket.network.run_own_drafts()
     return collect_completed(socket.network, socket.poller_index)
