@@ -1,6 +1,8 @@
-"""The native half of an HTTP connection.
+"""The native half of an HTTP connection: the fast path from a request's bytes to its response's.
 
-One extension module, its parts from the bottom up: a part uses those above it in this list.
+Classes in `pynori.http.core` derive from the ones here, and supply everything that is rare or slow.
+
+The files below are compiled as one extension module. Each uses only those that are included before it.
 """
 
 include "requests.pyx"

@@ -3,6 +3,10 @@
 A request is plain if it is HTTP/1.1 in its strictest spelling: a common method, a path, printable ASCII, no field
 twice, a valid Host, one way to end the body, and no field that asks for more than one response. The reader refuses
 nothing. Whatever is not plain is left to llhttp and `check_head`, which accept each plain request with the same result.
+
+The *head* of a request is its request line and its header *fields*. Clients send nearly the same head each time, so
+the reader remembers the last one. An identical block of fields reuses the same dict, and otherwise each line that is
+unchanged at its position is reused.
 """
 
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
@@ -41,7 +45,7 @@ cdef class FieldLine:
 @cython.final
 @cython.internal
 cdef class PlainReader:
-    """Of one listener. A line that the last head had at the same position is not read again."""
+    """Reads the plain requests of one listener, reusing what it has parsed of the previous head."""
 
     cdef list lines
     cdef bytes block                   # all field lines of the last plain head, and the empty line; or None
@@ -95,7 +99,7 @@ cdef class PlainReader:
         return True
 
     cdef const char* read_line(self, const char* text, const char* end, RequestBase request) except? NULL:
-        """Behind the request line; NULL: it is not plain."""
+        """Parse the request line into `request`. Return the position after it, or NULL if it is not plain."""
         cdef const char* target = first_of(text, end, c" ") + 1
         cdef const char* here = target
         cdef const char* path_end
@@ -147,12 +151,12 @@ cdef inline bint begins_with(const char* text, const char* end, bytes start) exc
 
 
 cdef inline bint spells(str wanted, const char* text, Py_ssize_t size) except -1:
-    """wanted: ASCII."""
+    """Return whether the bytes equal `wanted`, which must be ASCII."""
     return len(wanted) == size and memcmp(PyUnicode_AsUTF8AndSize(wanted, NULL), text, size) == 0
 
 
 cdef FieldLine field_read(const char* text, const char* end):
-    """None: the line is not plain and complete."""
+    """Parse one header line. Return None unless it is plain and complete."""
     cdef const char* name_end = text
     cdef const char* value
     cdef const char* here
@@ -200,7 +204,7 @@ cdef inline bint is_letter_or_digit(char byte) noexcept nogil:
 
 
 cdef int chunks_read(const char* here, const char* end, RequestBase request) except -1:
-    """Chunks without extensions and trailers. Returns an Arrival."""
+    """Read a chunked body, which is plain only without extensions and trailers. Return an Arrival."""
     cdef list chunks = []
     cdef const char* start
     cdef Py_ssize_t size

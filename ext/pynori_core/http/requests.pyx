@@ -1,4 +1,8 @@
-"""The attributes of a request, and what most handlers ask of them: its query string and its conditions."""
+"""`RequestBase`: the attributes of a request, with access to its query string and its If-None-Match field.
+
+The query string is parsed when it is first needed, and its keys are lowered. A missing or invalid value is reported
+through the `refuse_*` methods of the Python subclass, which raise.
+"""
 
 from cpython.mem cimport PyMem_Free, PyMem_Malloc
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
@@ -145,7 +149,7 @@ cdef object integer_of(str text):
 
 
 cdef dict query_read(str query_text):
-    """Never fails on the form, only on bytes that are not UTF-8."""
+    """Parse a query string into lists of values by key. Any syntax is accepted; only invalid UTF-8 raises."""
     cdef dict query = {}
     cdef Py_ssize_t size
     cdef const char* here = PyUnicode_AsUTF8AndSize(query_text, &size)
@@ -174,7 +178,7 @@ cdef dict query_read(str query_text):
 
 
 cdef inline const char* first_of(const char* here, const char* end, char wanted) noexcept nogil:
-    """`end` if there is none."""
+    """Return the first occurrence of a byte, or `end` if there is none."""
     cdef const char* found = <const char*>memchr(here, wanted, end - here)
     return end if found == NULL else found
 
@@ -200,7 +204,7 @@ cdef inline int hex_value(char digit) noexcept nogil:
 
 
 cdef str key_text(char* text, Py_ssize_t size):
-    """In lower case, without the stray characters that clients put around a key."""
+    """Decode a query key in lower case, without the `?`, `+` and spaces that some clients put around it."""
     cdef Py_ssize_t index
     while size and text[0] in b"? +":
         text += 1

@@ -1,4 +1,7 @@
-"""A finished response, one that waits for a future, and the bytes of either on the wire."""
+"""What a handler can return, and the functions that turn it into bytes.
+
+A `Response` is complete. A `Deferred` stands for a response that will be made from the result of a future.
+"""
 
 cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
@@ -74,7 +77,7 @@ def tagged_response(RequestBase request not None, bytes body not None, str etag 
 
 
 cdef bytes message_of(bytes head, Py_ssize_t length, bytes fields, bytes body):
-    """length: for Content-Length; negative: the message has none."""
+    """Join the parts of a message, with `length` as its Content-Length, or without that field if it is negative."""
     cdef uint8_t room[48]
     cdef Output line = Output(&room[0], 0, sizeof(room), sizeof(room), 0, False)  # it fits, so it never grows
     cdef bytes message
@@ -95,7 +98,7 @@ cdef inline char* append(char* here, const char* text, Py_ssize_t size) noexcept
 
 
 def result_member(Response response not None, bint is_first):
-    """A response as one of the results of a multi-get; None: it has other fields than an ETag."""
+    """Return a response as the JSON of one result of a multi-get, or None if it has fields other than an ETag."""
     cdef bytes fields = response.fields
     cdef const char* lines = fields
     cdef Py_ssize_t etag_size = len(fields) - 10

@@ -1,8 +1,13 @@
-"""The way of every request from its bytes to its handler, and of a finished response back to the socket.
+"""`Wire`, the base class of an HTTP connection: it takes requests to their handlers, and writes the responses.
 
-A plain request (heads.pyx) that arrives alone is read here. Many clients send a head and its body one after the other,
-so the beginning of a small one is held back for a moment. All other bytes go to the parser of the Python half, whose
-callbacks for target and fields land here too.
+A plain request (heads.pyx) that arrives alone on an idle connection is parsed here. Many clients send a head and its
+body separately, so the beginning of a small request is *held* back until the rest comes. All other bytes go to the
+general parser of the Python subclass (the "Python half"), whose callbacks for the target and the fields are defined
+here too.
+
+`wire_start` calls the handler. A `Response` is written at once, a `Deferred` when its future is done, and any other
+reply is passed to the subclass's `follow`. Clients send the etags of the topology and the configuration that they
+know, and the *freshness* lines of a response tell them when these are out of date.
 """
 
 from asyncio import CancelledError
@@ -256,7 +261,7 @@ cdef inline bint may_be_in_parts(RequestBase request) except -1:
 
 
 cdef Target wire_target(Wire wire, RequestBase request):
-    """None: there is no route. The parser's way meets the same error, and responds to it."""
+    """Find the request's route, or return None, so that the general path meets the same error and responds to it."""
     cdef Target target = wire.shared.target
     if target is not None and target.path is request.path and target.method is request.method:
         return target
@@ -307,7 +312,7 @@ cdef int wire_start(Wire wire, RequestBase request) except -1:
 
 
 cdef double wire_respond(Wire wire, RequestBase request, Response response) except -1:
-    """Returns how long the request has taken, in microseconds."""
+    """Write a response, and count the request. Return how long the request has taken, in microseconds."""
     cdef bytes fields = response.fields
     cdef bytes coding = b""
     cdef bytes lines
@@ -385,7 +390,7 @@ cdef bytes wire_freshness(Wire wire, RequestBase request):
 
 
 cdef double wire_count(Wire wire, RequestBase request, int status) except -1:
-    """Returns the duration in microseconds. A document that is not there is a result, not a failure."""
+    """Add a request to the metrics, where a 404 counts as a success. Return its duration in microseconds."""
     cdef double duration_ms = (now_us() - request.began_us) / 1000
     cdef tuple bounds = wire.shared.bounds_ms
     cdef Py_ssize_t bucket = 0
