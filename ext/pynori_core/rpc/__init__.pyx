@@ -1,6 +1,6 @@
 """gRPC for servers and clients: the hash of keys, protobuf, and calls over libnghttp2. It uses nothing of the engine.
 
-One extension module, its parts from the bottom up: a part uses those above it in this list.
+The files below are compiled as one extension module. Each uses only those that are included before it.
 """
 
 include "shard.pyx"

@@ -1,4 +1,8 @@
-"""The functions of libnghttp2, as include/pynori_nghttp2.h looks them up. They are valid after `load_library`."""
+"""Declarations of the functions of libnghttp2, the HTTP/2 library, and two helpers for calling them.
+
+The library is not linked, but loaded at run time, and include/pynori_nghttp2.h looks its functions up. They may be
+called only after `load_library` (session.pyx). Their names have `pyn_h2_` in place of `nghttp2_`.
+"""
 
 cdef extern from "pynori_nghttp2.h":
     enum:
@@ -85,7 +89,7 @@ cdef int checked(int result) except -1:
 
 
 cdef Py_ssize_t list_fields(pyn_h2_field* fields, tuple pairs) except -1:
-    """Point to (name, value) pairs, which libnghttp2 copies. Returns their number."""
+    """Fill `fields` with pointers into the (name, value) pairs, which libnghttp2 copies. Return their number."""
     cdef Py_ssize_t count = 0
     cdef bytes name, value
     if len(pairs) > FIELDS_MAX:

@@ -1,4 +1,7 @@
-"""The wire format of Protocol Buffers, between bytes and the objects of a class, as a table of fields describes it.
+"""Encodes and decodes Protocol Buffers without generated code.
+
+A `Schema` lists the fields of one type of message. Encoding reads them as attributes of an object, and decoding
+passes their values to the schema's `make`. Only the types in the enum below are supported.
 
 A reader takes fields in any order, skips those that it does not know or that have another wire type, keeps the last
 value of a scalar, merges the occurrences of a message, and takes repeated numbers both packed and one by one.
@@ -85,16 +88,16 @@ cdef class Schema:
         self.defaults.append(default)
 
     def decode(self, bytes data not None):
-        """Raises: ValueError, with the cause."""
+        """Return the message that the bytes encode. Raises: ValueError, with the cause, if they are malformed."""
         cdef Reader reader = Reader(data, <const uint8_t*>data + len(data), 0, 0)
         return read_message(&reader, self, None)
 
     def encode(self, message):
-        """Raises: TypeError or OverflowError for a value that does not fit its field."""
+        """Return the bytes of a message. Raises: TypeError or OverflowError if a value does not fit its field."""
         return encoded(self, message, 0)
 
     def frame(self, message):
-        """The message behind the prefix of gRPC."""
+        """Return the bytes of a message, preceded by the five-byte prefix of gRPC."""
         return encoded(self, message, PREFIX_BYTES)
 
 
@@ -278,7 +281,7 @@ cdef int write_varint(Buffer* buffer, uint64_t value) except -1:
 
 
 cdef int insert_size(Buffer* buffer, size_t start) except -1:
-    """Put the size of what has been written from `start` on before it."""
+    """Insert at `start` a varint with the size of all that has been written from there on."""
     cdef uint8_t digits[10]
     cdef size_t count = put_varint(digits, buffer.size - start)
     make_room(buffer, count)

@@ -1,10 +1,12 @@
 """The native half of a gRPC connection, for both sides: libnghttp2 speaks HTTP/2, and this part frames the messages.
 
-The callbacks of libnghttp2 only record what has happened, and put the call into `Session.ready`. The Python half gets
-each such call in `advance`, after the library has returned, so it never runs inside the library.
+A `Session` is one connection, and a `Call` one of its streams. The callbacks of libnghttp2 only record what has
+happened, and put the call into `Session.ready`. The Python subclass (the "Python half") gets each such call in
+`advance` after the library has returned, so it never runs inside the library. Outgoing messages wait in the call's
+`outbox` until the library pulls them through `read_body`.
 
-The window of the connection is renewed at once. That of a call is renewed only by `Call.grant`, so a call whose
-messages nobody takes stops its own sender, and no other.
+The flow-control window of the connection is renewed at once. That of a call is renewed only by `Call.grant`, so a
+call whose messages nobody takes stops its own sender, and no other.
 """
 
 from cpython.bytearray cimport PyByteArray_AS_STRING, PyByteArray_Resize
@@ -185,7 +187,7 @@ cdef class Call:
         return self.notify() if self.is_followed or not self.is_finished else 0
 
     cdef Py_ssize_t split(self, const uint8_t* data, Py_ssize_t size) except -1:
-        """Take the complete messages. Returns their size."""
+        """Append the complete messages in `data` to `messages`, and return how many bytes they took."""
         cdef Py_ssize_t used = 0
         cdef const uint8_t* prefix
         while size - used >= PREFIX_BYTES:
@@ -360,7 +362,7 @@ cdef class Session:
         return call
 
     cdef int want_flush(self) except -1:
-        """All that a turn of the event loop has to send goes out in one write."""
+        """Schedule a flush, so that all that one turn of the event loop has to send goes out together."""
         if not self.will_flush:
             self.will_flush = True
             self.call_soon(self.flush)
@@ -393,7 +395,7 @@ cdef inline bint equals(const uint8_t* text, size_t size, const char* other, siz
 
 
 cdef int64_t number_of(const uint8_t* digits, size_t size) noexcept nogil:
-    """Of one to nine digits; -2 for anything else."""
+    """Parse one to nine decimal digits. Return -2 for anything else."""
     cdef int64_t number = 0
     cdef size_t index
     if not 1 <= size <= 9:
@@ -406,7 +408,7 @@ cdef int64_t number_of(const uint8_t* digits, size_t size) noexcept nogil:
 
 
 cdef double seconds_of(const uint8_t* text, size_t size) noexcept nogil:
-    """The value of grpc-timeout; -2 if it is malformed."""
+    """Parse a grpc-timeout into seconds. Return -2 if it is malformed."""
     cdef int64_t number = number_of(text, size - 1) if size else -2
     cdef const char* units = b"HMSmun"
     cdef double[6] seconds = [3600, 60, 1, 1e-3, 1e-6, 1e-9]

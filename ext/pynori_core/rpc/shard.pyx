@@ -1,4 +1,4 @@
-"""The published hash from a key to its shard."""
+"""The hash that maps a key to its shard. Clients compute it too, so it is part of the published protocol."""
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
