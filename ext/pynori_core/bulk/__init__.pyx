@@ -1,6 +1,10 @@
 """Many documents in one call, without the GIL: commands from JSON, scans to JSON, and simple scripts.
 
-One extension module, its parts from the bottom up: a part uses those above it in this list.
+These are fast paths that avoid making a Python object for each document. Most of them handle only the common case,
+and leave anything else to the *general path* in Python, which also words the errors. A *simple script* is JavaScript
+from a subset that the script_*.pyx files can run without the script engine.
+
+The files below are compiled as one extension module. Each uses only those that are included before it.
 """
 
 include "commands.pyx"

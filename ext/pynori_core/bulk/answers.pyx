@@ -1,4 +1,8 @@
-"""Writes what a batch of puts and deletes has done as the JSON of its answer."""
+"""Writes the results of a batch's puts and deletes as the JSON that the client gets in response.
+
+Each result is a `ResultHeader`, which the id, the name of the collection and the change vector follow in memory. The
+small helpers for writing JSON in this file also serve the later parts of the module.
+"""
 
 from libc.string cimport strlen
 

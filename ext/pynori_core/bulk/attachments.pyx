@@ -1,4 +1,9 @@
-"""Finds attachments and reads the chunks of their contents. The other fields of their rows are not decoded."""
+"""Finds attachments, and reads the chunks of their contents, without decoding the other fields of their rows.
+
+Both are stored as *extensions*: rows that are found by a kind, an owner and a name. An attachment's owner is its
+document, and its row holds the digest of its content. A chunk's owner is that digest. A row with an empty body
+records a deletion.
+"""
 
 from libc.stdint cimport uint8_t
 from libc.string cimport memchr

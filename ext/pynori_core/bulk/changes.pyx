@@ -1,4 +1,9 @@
-"""Puts the documents that a script has changed into a batch, each with the change vector that was read."""
+"""Puts the documents that a script has changed into a batch, each with the change vector that was read.
+
+A document that the script has left as it was must not be written again. So `change_parse` compares the old and the
+new JSON, first as text, and then as parsed values. The change vector in each put makes it fail if somebody else has
+changed the document since it was read.
+"""
 
 from libc.stdlib cimport calloc, free
 
@@ -61,7 +66,7 @@ cdef bint change_put(Batch batch, const Change* change, Builders* builders) noex
 
 
 cdef Difference change_parse(const Change* change, Builders* builders) noexcept nogil:
-    """With DIFFERENT, `builders.document` has the new document."""
+    """Compare the old and the new JSON. If the result is DIFFERENT, `builders.document` has the new document."""
     cdef BlittableValue before, after
     if spells(change.before, <const char*>change.after.data, change.after.size):
         return SAME
@@ -83,7 +88,7 @@ cdef bint parses(Builder* builder, Span text, uint32_t flags, BlittableValue* ro
 
 
 cdef bint surely_differs(const Item* item, const BlittableValue* after) noexcept nogil:
-    """Spares most documents the comparison of their texts, in which the server's metadata counts too."""
+    """Test cheaply whether the stored body differs. If not, the caller compares the JSON with all its metadata."""
     cdef BlittableValue stored, metadata
     if item.header.flags != 0 or blittable_root(item.body, item.body_size, &stored) != OK:
         return False

@@ -1,7 +1,10 @@
 """Reads plain commands from JSON text into a batch: a PUT or a DELETE of one id, perhaps with a change vector.
 
-The reader refuses nothing. It stops before a command that is not plain, not complete or not valid, and the caller's
-general reader takes over there. So each error has one wording.
+The reader reports no errors. It stops before a command that is not plain, not complete or not valid, and the
+caller's general reader takes over there. So each error is worded in only one place.
+
+Documents are parsed straight into their binary form. Of the two `Builders`, `document` holds that of the current
+command, and `other` is scratch space, for example for strings with escapes.
 """
 
 from libc.stdint cimport uint8_t, uint32_t
@@ -80,7 +83,7 @@ cdef void builders_return(Builders* builders) noexcept nogil:
 
 
 cdef bint commands_read(CommandReader* reader, Batch batch) noexcept nogil:
-    """False: it has stopped before a command."""
+    """Add commands until no comma follows. Return False if it had to stop before one that it cannot handle."""
     cdef CommandParts parts
     cdef const uint8_t* before
     while True:
@@ -188,7 +191,7 @@ cdef inline bint passes(CommandReader* reader, uint8_t wanted) noexcept nogil:
 
 
 cdef bint batch_add(Batch batch, CommandParts* parts, const Builder* document) noexcept nogil:
-    """False where `Batch.put` or `Batch.delete` would raise. document: of a put."""
+    """Append a command, with `document` as the body of a put. Return False where `Batch` would raise an error."""
     cdef ErrorDetail error
     error_clear(&error)
     if parts.kind == COMMAND_PUT and not put_body(parts, document):
@@ -205,7 +208,7 @@ cdef bint batch_add(Batch batch, CommandParts* parts, const Builder* document) n
 
 
 cdef bint put_body(CommandParts* parts, const Builder* document) noexcept nogil:
-    """False: a due date of the document is not valid."""
+    """Make the parsed document the body of a put. Return False if one of its due dates is invalid."""
     cdef ErrorDetail error
     error_clear(&error)
     if document.dated and command_dates(document, &error) != OK:

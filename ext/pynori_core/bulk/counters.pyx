@@ -1,4 +1,8 @@
-"""Counters as clients read them: `Counter.detail` of `pynori/documents/counters.py`, without the shares."""
+"""Writes counters as JSON for clients, in the form of `Counter.detail` in `pynori/documents/counters.py`.
+
+A counter is stored as several *shares*, and its value is their sum, clamped to 64 bits. Only that total is written
+here, and `CounterValues`, which would list the shares, is null.
+"""
 
 from libc.stdint cimport INT64_MAX, INT64_MIN
 
@@ -16,7 +20,7 @@ cdef enum:
 
 
 def write_counters(DocumentSnapshot documents not None, str id not None, names not None, Py_ssize_t count_max):
-    """(the array of the named counters of a document, their number). Without names: all, but at most count_max + 1."""
+    """Return a JSON array of the named counters, and their number. No names mean all, up to count_max + 1."""
     cdef bytes id_text = id.encode()
     cdef bytes name
     cdef Py_ssize_t count = 0

@@ -1,6 +1,9 @@
 """Reads the plain documents of a RavenDB dump into a batch, and finds the end of any other element.
 
-Like the reader of commands it refuses nothing: pynori/dumps takes over at the first document that is not plain.
+A document is *plain* if importing it takes only a put that keeps its time: it has an ordinary id, its metadata comes
+last, and it has no attachments and is not artificial, archived or a HiLo document. `dumped_add` has the exact test.
+Like the reader in commands.pyx, this one reports no errors: pynori/dumps takes over at the first document that is
+not plain.
 """
 
 from libc.stdint cimport int64_t, uint16_t
@@ -35,7 +38,7 @@ def object_end(bytes text not None, size_t start):
 
 
 def wire_ticks_of(bytes text not None):
-    """The ticks of a time in the one form that servers write; else -1."""
+    """Return the ticks of a timestamp in the exact format that servers write, or -1 for any other text."""
     return timestamp_parse(text, len(text))
 
 
@@ -53,7 +56,7 @@ def add_dumped(Batch batch not None, bytes text not None, size_t start, uint16_t
     builders_borrow(&reader.builders)
     reader.here = first + start
     reader.end = first + size
-    if dumped_add(&reader, batch, flags_with_history):  # the GIL is not given up for nothing
+    if dumped_add(&reader, batch, flags_with_history):  # release the GIL only if the first one is plain
         with nogil:
             while dumped_add(&reader, batch, flags_with_history):
                 pass
@@ -112,7 +115,7 @@ cdef Span dumped_text(const BlittableValue* metadata, const char* name) noexcept
 
 
 cdef inline Py_ssize_t last_place(Span text, const char* word) noexcept nogil:
-    """Negative: the text does not hold the word."""
+    """Return the offset of the last occurrence of `word`, or a negative number if there is none."""
     cdef Py_ssize_t place = <Py_ssize_t>text.size - <Py_ssize_t>strlen(word)
     while place >= 0 and (text.data[place] != word[0] or memcmp(text.data + place, word, strlen(word))):
         place -= 1

@@ -1,4 +1,10 @@
-"""The bits of a time series' segment in a RavenDB dump. pynori/dumps/FORMAT.md describes them."""
+"""Reads and writes the compressed segments in which a RavenDB dump holds the entries of a time series.
+
+A segment is a stream of bits. A timestamp is stored as the change of the *step*, which is the interval between two
+entries. A value is stored as its XOR with the previous value of its *column*, without the leading and trailing
+zeros. A tag is stored only where it changes. The `*_take` functions read these parts, and the `*_add` functions
+write them. pynori/dumps/FORMAT.md has the details.
+"""
 
 from libc.math cimport isnan
 from libc.stdint cimport INT32_MAX, int32_t, uint64_t
@@ -64,7 +70,7 @@ cdef uint64_t bits_take(Bits* bits, int count) noexcept nogil:
 
 
 cdef inline void bits_add(Bits* bits, uint64_t number, int count) noexcept nogil:
-    """1 to 64 bits. The 9 bytes from the present one on must be there, with zeros behind the last bit."""
+    """Append 1 to 64 bits. The 9 bytes from the current one on must exist, and be zero after the last bit."""
     cdef uint8_t* place = bits.data + bits.count // 8
     number <<= 64 - count
     store64(place, place[0] | swap_bytes(number >> bits.count % 8))
@@ -201,7 +207,7 @@ def write_segment(bytes table not None, int width, list tags not None, Py_ssize_
 
 
 cdef void time_add(Bits* bits, DumpedHeader* header, int32_t time) noexcept nogil:
-    """With the zero before it, which says that the entry is not deleted."""
+    """Append an entry's time, preceded by the zero bit that marks the entry as not deleted."""
     cdef int64_t change = <int64_t>time - header.last - header.step
     cdef int ones = 1
     if change == 0:

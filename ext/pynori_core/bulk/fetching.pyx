@@ -1,9 +1,8 @@
-"""Brings the pages of documents into memory, in threads that never take the GIL: the disk gets many reads at once.
+"""Prefetches documents from the disk in native threads, so that the event loop need not wait when it reads them.
 
-A fetch keeps nothing, and reports no errors: the read that follows it on the event loop meets them.
-A thread takes several fetches, asks the disk for all their rows, and only then waits, which saves context switches.
-While the index of ids needs the disk too, it takes fewer, for those reads come one by one. Threads are started while
-all others are busy, and end when they are idle.
+A *fetch* looks up some documents and those that they include, and touches their pages, which brings them into
+memory. It returns no data and reports no errors, because the read that follows on the event loop meets them anyway.
+The threads never take the GIL, so the disk can get many reads at once.
 """
 
 from cpython.ref cimport Py_DECREF, Py_INCREF
@@ -85,7 +84,7 @@ cdef struct FetchThread:
 
 @cython.final
 cdef class Fetcher:
-    """Of one store. Belongs to one event loop, which calls `finish` when `descriptor` is readable."""
+    """Prefetches for one store. It belongs to one event loop, which calls `finish` when `descriptor` is readable."""
 
     cdef DocumentStore store           # entered once for each fetch under way
     cdef readonly int descriptor
@@ -245,7 +244,7 @@ cdef void fetches_add(Fetches* fetches, Fetch* fetch) noexcept nogil:
 
 
 cdef Fetch* fetches_take(Fetches* fetches, int count_max) noexcept nogil:
-    """The first of a list; NULL: there is none."""
+    """Detach up to `count_max` fetches from the queue, and return them as a list, or NULL if it is empty."""
     cdef Fetch* first = fetches.first
     cdef Fetch* last = first
     if first == NULL:
@@ -257,7 +256,7 @@ cdef Fetch* fetches_take(Fetches* fetches, int count_max) noexcept nogil:
 
 
 cdef bint group_assign(Fetcher fetcher) noexcept nogil:
-    """Some of the waiting fetches, to an idle thread or a new one. False: all are busy. The lock is held."""
+    """Give some waiting fetches to an idle or new thread, with the lock held. Return False if all are busy."""
     cdef FetchThread* thread = fetcher.idle
     cdef int index
     if thread != NULL and not fetcher.is_closing:
@@ -283,7 +282,7 @@ cdef bint thread_begin(FetchThread* thread) noexcept nogil:
 
 
 cdef void fetch_end(Fetcher fetcher, Fetch* fetch) noexcept nogil:
-    """The lock is held."""
+    """Queue a finished fetch for the event loop, and wake that. The caller holds the lock."""
     if fetcher.done.first == NULL:
         eventfd_write(fetcher.descriptor, 1)
     fetches_add(&fetcher.done, fetch)
@@ -316,7 +315,7 @@ cdef void fetch_serve(Fetcher fetcher, FetchThread* thread) noexcept nogil:
 
 
 cdef void group_run(Fetcher fetcher, Fetch* first) noexcept nogil:
-    """Called and left with the lock held."""
+    """Carry out a group of fetches, and adapt the size of groups. Called and left with the lock held."""
     cdef Fetch* fetch = first
     cdef uint64_t began_ns
     cdef long waits, slept

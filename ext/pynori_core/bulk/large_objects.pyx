@@ -1,4 +1,8 @@
-"""Finds the large objects of a JSON text that its reader keeps as text anyway."""
+"""Locates large objects in a JSON text, by the names of the properties that hold them.
+
+This serves a reader that keeps those values as text anyway, and so need not decode them. The search only validates
+each object and measures it. It ends at the first invalid one, or after LARGE_OBJECTS_MAX.
+"""
 
 cdef enum:
     LARGE_OBJECTS_MAX = 64
@@ -46,7 +50,7 @@ cdef int objects_find(CommandReader* reader, Span names, size_t size_bytes_min, 
 
 
 cdef bint is_listed(Span names, Span name) noexcept nogil:
-    """Both with their quotes."""
+    """Return whether `name` occurs in the concatenated `names`. All of them include their quotes."""
     cdef size_t offset = 0
     while name.size > 2 and offset + name.size <= names.size:
         if memcmp(names.data + offset, name.data, name.size) == 0:

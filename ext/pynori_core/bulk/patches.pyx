@@ -1,6 +1,11 @@
-"""What a patch command does to a document in the writer's thread: a simple script, or a JSON patch.
+"""Applies a patch command, which is a simple script or a JSON patch, to a document in the writer's thread.
 
-Like the steps of a script, it declines wherever the general way (`pynori/documents/prepare.py`) might differ or fail.
+The writer calls `patch_apply` through a pointer in the command. The command's body is a `PatchOrder`, the script's
+steps if it has any, and the JSON of the arguments or operations. The document is written as JSON, changed with the
+values of script_values.pyx, and turned into a put if it differs.
+
+Wherever the general path (`pynori/documents/prepare.py`) might give another result or fail, the outcome is
+PATCH_DECLINED, and nothing is written.
 """
 
 from libc.string cimport memmove
@@ -183,7 +188,7 @@ cdef Member* added_member(Run* run, Value holder, Span name) noexcept nogil:
 
 
 cdef size_t position_of(Span text) noexcept nogil:
-    """The largest size_t for what is not a position."""
+    """Parse an array index of a JSON pointer. Return the largest size_t if the text is not one."""
     cdef size_t position = 0
     cdef size_t index
     if not 0 < text.size <= POSITION_DIGITS_MAX or (text.data[0] == c'0' and text.size > 1):

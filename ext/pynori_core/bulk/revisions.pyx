@@ -1,6 +1,8 @@
 """Writes the history of a document, and searches all revisions by their flags, without a Python object for each row.
 
-A list of etags is a bytes object with eight bytes for each, in descending order.
+A search has two stages. `flagged_revisions` lists the etags of the revisions that have a flag, and
+`select_revisions` reads one page of such a list as *heads*, which are items without their JSON. `write_revisions`
+then writes those. A list of etags is a bytes object with eight bytes for each, in descending order.
 """
 
 from libc.stdint cimport uint32_t, uint64_t

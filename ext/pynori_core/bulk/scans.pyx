@@ -1,4 +1,8 @@
-"""Writes the documents of a scan as JSON, without a Python object for any of them."""
+"""Writes the documents of a scan as JSON, without a Python object for any of them.
+
+A *scan* is an open walk over the documents of a snapshot. Each call of `write_scan` continues it, and returns the
+next piece of the response. Only one thread may use a scan at a time.
+"""
 
 from pynori_core.base cimport E_NOT_FOUND, atomic_store64, compare_swap64
 from pynori_core.documents cimport (

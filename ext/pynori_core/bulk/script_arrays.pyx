@@ -1,4 +1,8 @@
-"""The methods of arrays that take no function, for simple scripts. `slice` and `indexOf` also serve ASCII strings."""
+"""The methods of arrays that take no function, for simple scripts. `slice` and `indexOf` also serve ASCII strings.
+
+As in script_values.pyx, a function *gives up* wherever its result might differ from that of the script engine, which
+then runs the script for this document instead.
+"""
 
 from libc.math cimport floor, isnan
 from libc.string cimport memcmp, memmove
@@ -25,7 +29,7 @@ cdef void items_append(Run* run, Value array, Container* items, size_t start, si
 
 
 cdef Container* movable_items(Run* run, Value array) noexcept nogil:
-    """Gives up unless it is an array whose numbers have their usual spelling: another would stay at its position."""
+    """Return an array's items for reordering. Give up if a number is spelled unusually, as spellings do not move."""
     cdef Container* items
     cdef Member* member
     cdef size_t index

@@ -1,4 +1,9 @@
-"""Gives a script the documents of a snapshot, without the GIL. A script in a thread would wait for it at each load."""
+"""Serves the `load()` calls of a script in the script engine from a snapshot, without the GIL.
+
+A script in a thread would otherwise wait for the GIL at each load. `ScriptLoads` passes a C callback to
+`pynori_core.scripts` in a capsule. That callback returns LOAD_DONE with the JSON (null for a missing document),
+LOAD_REFUSED if a limit on size is exceeded, or LOAD_LEFT to leave the load to Python.
+"""
 
 cimport cython
 from cpython.pycapsule cimport PyCapsule_New

@@ -1,4 +1,9 @@
-"""The values of a simple script that come from outside its document: the time, and the documents that it loads."""
+"""The values of a simple script that come from outside its document: the time, and the documents that it loads.
+
+There are two kinds of load. A query's script reads documents of its snapshot in place (`snapshot_document`). A patch
+in the writer reads the writer's tables, and gets a copy as JSON (`document_load`). Any unusual case gives the run
+up; see script_values.pyx.
+"""
 
 from libc.stdint cimport uint8_t, uint64_t
 from libc.string cimport memchr, memcpy

@@ -1,7 +1,11 @@
 """Runs a simple script as a tree of steps, which `pynori/js/simple.py` makes of its text.
 
-A step knows the common kinds of its operands. For all others, and wherever JavaScript throws, it gives the document up,
-and the caller hands that to the script engine. The work of loops is counted, and limited.
+A *step* is an operation with a text and up to three operands, which are earlier steps. `evaluate` interprets them
+recursively over the values of script_values.pyx. It has three callers: `ScriptSteps.run` for lines of JSON,
+patches.pyx for the writer, and `query_run` for prepared queries.
+
+A step handles only the common kinds of its operands. For all others, and wherever JavaScript would throw, it *gives
+up*, and the caller hands that document to the script engine. The work of loops is counted and limited.
 """
 
 cimport cython
@@ -104,7 +108,7 @@ cdef class ScriptSteps:
         return PyCapsule_New(&self.for_queries.base, "QueryScript", NULL)
 
     def run(self, bytes lines not None, bytes arguments not None):
-        """A line of JSON for each line, which is a document; an empty one where only the script engine can tell."""
+        """Run the script over each line, a JSON document. Return a line for each, which is empty if it has given up."""
         cdef Span documents = Span(lines, len(lines))
         cdef Span given = Span(arguments, len(arguments))
         cdef const Step* root = &self.steps[len(self.texts) - 1]
@@ -157,7 +161,7 @@ cdef void lines_run(Run* run, const Step* root, Span lines, Span arguments, size
 
 
 cdef const Step* steps_restore(Run* run, const uint8_t* data, size_t count) noexcept nogil:
-    """The last step of `ScriptSteps.stored`, in the run's memory. NULL: there is none left."""
+    """Rebuild the steps from `ScriptSteps.stored` in the run's arena. Return the root, or NULL without memory."""
     cdef const StoredStep* stored = <const StoredStep*>data
     cdef const uint8_t* text = data + count * sizeof(StoredStep)
     cdef Step* steps = <Step*>take(run, (count + 1) * sizeof(Step))
@@ -364,7 +368,7 @@ cdef Value of_one(Run* run, const Step* step, Value value) noexcept nogil:
 
 
 cdef Value property_of(Run* run, Value value, Span name) noexcept nogil:
-    """Reads pass through null, as `null_safe.py` says."""
+    """Return a property of a value. Reading one of null or undefined does not throw; see `null_safe.py`."""
     cdef bint is_length = spells(name, "length", 6)
     if value.kind == OBJECT and value.container.stored != NULL:
         return stored_property(run, value.container, name)

@@ -1,7 +1,11 @@
-"""JavaScript's values over JSON text: what a script does not touch stays text, and is copied out as it came.
+"""The values of simple scripts, which are read lazily from JSON text.
 
-A container is cut into its members when a script first looks into it. Strings stay in their escaped form, which is
-unique in the texts that `is_plain_json` lets in. Whatever might differ from the script engine gives the run up.
+What a script does not touch stays text, and is copied to the output unchanged.
+
+A *container* (an object or array) is *cut* into its members when a script first looks into it. Strings stay in their
+escaped form, which is unique in the texts that `is_plain_json` accepts. Wherever the result might differ from that
+of the script engine, the run *gives up*: `Run.given_up` is set, its output is discarded, and the caller uses the
+engine instead.
 
 A query's script reads a stored document in place instead. Such a script changes no document, so a stored container is
 always written from its stored bytes. The members of a stored object are only the containers that the script has read,
@@ -178,7 +182,7 @@ cdef double number_of(Span text) noexcept nogil:
 
 
 cdef bint is_plain_json(Span text) noexcept nogil:
-    """Whether the engine gives this JSON back as it is. It moves names that are numbers to the front."""
+    """Return whether the script engine would reproduce this JSON exactly. It would reorder numeric names, for one."""
     cdef const uint8_t* here = text.data
     cdef const uint8_t* end = here + text.size
     cdef const uint8_t* start
@@ -219,7 +223,7 @@ cdef Value value_of(Run* run, Span text) noexcept nogil:
 
 
 cdef Value number_value(Run* run, Span text) noexcept nogil:
-    """Only the script engine keeps digits that a double lacks when the number is copied."""
+    """Parse a number. Give up if it has digits that a double loses, which only the script engine preserves."""
     cdef Value value = scalar(NUMBER, number_of(text))
     cdef Span written
     if text.size > SHORT_NUMBER_MAX:
@@ -229,7 +233,7 @@ cdef Value number_value(Run* run, Span text) noexcept nogil:
 
 
 cdef Member* member_add(Run* run, Container* container, Span name, Span text) noexcept nogil:
-    """NULL: no memory."""
+    """Append a member that is still unread, and return it, or NULL if memory runs out."""
     cdef Member* members
     if container.count == container.capacity:
         members = <Member*>take(run, (2 * container.count + MEMBERS_FIRST) * sizeof(Member))
@@ -407,7 +411,7 @@ cdef void member_keep(Run* run, Container* container, Span name, Value value) no
 # ---- writing
 
 cdef Span spelling(Run* run, Value value) noexcept nogil:
-    """`String(value)`, of no container, and of no number that needs an exponent."""
+    """Return `String(value)`. Give up for a container, and for a number that might need an exponent."""
     cdef const char* word = "true" if value.number else "false"
     cdef uint8_t* digits
     if value.kind == STRING:
@@ -426,7 +430,7 @@ cdef Span spelling(Run* run, Value value) noexcept nogil:
 
 
 cdef bint keeps_text(const Member* member) noexcept nogil:
-    """A number that stands where it stood keeps its spelling, such as 1.0."""
+    """Return whether a member is written as it came: it is unread, or still the same number (spelled 1.0, say)."""
     cdef double before
     if member.value.kind != NUMBER or member.text.size == 0 or member.text.data[0] not in b"-0123456789":
         return member.value.kind == UNREAD

@@ -3,6 +3,11 @@
 A scan passes over versions that the subscription's change vector covers, since another instance has delivered them.
 Two kinds are new although their vector is not: the output of an index, which each instance makes for itself, and a
 resolved conflict that lies after this instance's entry in the vector.
+
+`SubscriptionScan.read` walks the items in the order of their etags. It selects those that are due and meet the
+subscription's condition, until one of its *budgets* (of documents, bytes and items looked at) is used up. When
+several workers share a subscription, each scan *claims* the ids that it selects, and stops at a document that
+another worker has claimed.
 """
 
 cimport cython
@@ -221,7 +226,7 @@ cdef class SubscriptionScan:
         return order != VECTOR_EQUAL and order != VECTOR_OLDER
 
     cdef int test(self, const Item* item) noexcept nogil:
-        """E_NOT_FOUND: the condition does not hold."""
+        """Evaluate the condition. Return OK if it holds or does not apply, E_NOT_FOUND if it is false, or an error."""
         cdef BlittableValue root
         cdef FieldValue given, value
         cdef int code
