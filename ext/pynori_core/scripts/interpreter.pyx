@@ -1,7 +1,9 @@
 """One instance of the JavaScript engine, and the native functions that its prelude gets.
 
-Python passes the input of a call as bytes, and does not turn it into a JavaScript string. The prelude reads it through
-these functions, which scripts cannot reach. They work on the *current text*, which is at first the whole input.
+The *prelude* is the project's own JavaScript, which `start` evaluates once, and which then runs the users' scripts.
+Python passes the input of a call as bytes, and does not turn it into a JavaScript string. The prelude reads it
+through the functions below, which scripts cannot reach. They work on the *current text*, which is at first the whole
+input.
 
 | function | what it does |
 | --- | --- |

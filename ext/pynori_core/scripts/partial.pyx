@@ -1,4 +1,4 @@
-"""The class of the objects that the reader has built with only the wanted properties.
+"""The class of *partial* objects, which the reader builds with only the *wanted* properties of a document.
 
 The engine calls the hooks of a class whenever anything lists an object's properties, or uses one that the object does
 not hold. A wanted name that is missing is missing from the document too. In every other case the hooks set `lacks` and

@@ -1,4 +1,8 @@
-"""What the native functions of one context share."""
+"""`CallState`, the state that the native functions of one JavaScript context share.
+
+The `Interpreter` owns it, and stores its address in the context, where `state_of` finds it. interpreter.pyx explains
+the current text and its lines, and partial.pyx the partial objects.
+"""
 
 from cpython.ref cimport PyObject
 
