@@ -285,7 +285,7 @@ cdef inline bint order_holds(uint32_t kind, const FieldValue* left, int order) n
 
 cdef int compare_terms(Evaluation* e, const Node* node, const FieldValue* left, const FieldValue* right,
                        FieldValue* out) noexcept nogil:
-    """Test whether the left value, or any item of it, satisfies the comparison. `!=` needs a value, and none equal."""
+    """Test whether the left value or any of its items satisfies the comparison; for `!=`, whether all differ."""
     cdef FieldValue values
     cdef size_t index
     cdef uint32_t flags = node.flags
