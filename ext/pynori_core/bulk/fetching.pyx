@@ -3,6 +3,10 @@
 A *fetch* looks up some documents and those that they include, and touches their pages, which brings them into
 memory. It returns no data and reports no errors, because the read that follows on the event loop meets them anyway.
 The threads never take the GIL, so the disk can get many reads at once.
+
+A thread takes a *group* of fetches, asks the disk for all their rows, and only then waits, which saves context
+switches. While the index of ids also needs the disk, groups shrink, because its reads happen one after another. A
+thread is started when all others are busy, and ends when it has been idle for a while.
 """
 
 from cpython.ref cimport Py_DECREF, Py_INCREF
