@@ -6,6 +6,8 @@ the batch then, if `touch` has marked the group as dirty.
 
 If the disk is backed by `pynori_core.lsm`, it is written and read without Python objects. Any other disk is called
 through its Python methods.
+
+Invariant: a batch that holds the changes of an entry also holds its group's applied index.
 """
 
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
