@@ -547,7 +547,7 @@ cdef class Engine(Frames):
         return 0
 
     cdef int serve(self, Group group, Call call, bint is_vouched) except -1:
-        """Serve a call as the leader. With `is_vouched` it comes from a voter that was in this term after it began."""
+        """Serve a call as leader. `is_vouched`: it is from a voter that was in this term after the call began."""
         if call.kind <= SHRINK_CALL:
             if (call.first_term or group.transferee or self.is_restricted) and not self.control.admit(group, call):
                 return 0
