@@ -312,7 +312,7 @@ cdef class Batch:
         source_change_vector: the document's vector at its origin, which is merged into the vector that it gets here.
         exact: the cluster has agreed on that vector. This database adds no entry of its own, and only merges in the
         vector of the replaced version, whichever collection that is in. If something here has already seen the vector,
-        nothing is written. ticks: the time of the agreement, or 0 for now.
+        nothing is written. ticks: the time of the agreement, or 0 for the present time.
         Raises: JsonError, InvalidArgument, TooLarge; nothing is added then.
         """
         cdef Py_buffer text            # a memoryview would cost a tenth of a small put
